@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, path::Path};
 
-use super::grammar::{grammar, values::is_local_path};
+use super::{grammar::grammar, keys::forms::is_local_path};
 use quorate_domain::rules::{
     codes,
     diagnostic::{Diagnostic, line_and_column},

@@ -5,7 +5,7 @@
 //! within this module only `check` reads them. Environment variables are not expanded.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -16,7 +16,9 @@ use quorate_http::{
     auth::proxy::ProxyConfig,
     server::{self_signed::SelfSigned, tls},
 };
-use quorate_targets::monitoring::notify::{Channel, DEFAULT_RUNBOOK_URL};
+use quorate_targets::monitoring::notify::Channel;
+
+use self::{keys::Keys as _, server::root::RootKeys};
 
 mod agent;
 pub(crate) mod builtin;
@@ -26,6 +28,7 @@ pub(crate) mod draft;
 pub(crate) mod files;
 mod grammar;
 mod inventory;
+mod keys;
 mod lints;
 mod load;
 mod open;
@@ -48,14 +51,14 @@ pub use reload::{
 };
 pub(crate) use retained::RetainedConfig;
 pub(crate) use server::notify::parse_runbook_url;
-pub use server::postgres::Postgres;
+pub use server::{postgres::Postgres, root::ProbeScheduleConfig};
 
 pub(crate) use values::resolve_path::{resolve_one_path, resolve_paths};
 
 /// The validated configuration of `serve`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where the server listens; default `127.0.0.1:9912`. Port 0 takes a free one.
+    /// Where the server listens. Port 0 takes a free one.
     pub listen: SocketAddr,
     /// Folders and files of the rules; default `rules/responses` and `rules/playbooks`.
     pub rules: Vec<PathBuf>,
@@ -65,7 +68,7 @@ pub struct Config {
     pub store: PathBuf,
     /// The shared store. If it is set, `store` is not used.
     pub postgres: Option<Postgres>,
-    /// How long finished incidents and runs are kept; default 90 d, at least 1 h.
+    /// How long finished incidents and runs are kept.
     pub retention_finished: Duration,
     /// The listener's TLS files; none by default.
     pub tls: Option<tls::Files>,
@@ -89,10 +92,9 @@ pub struct Config {
     pub runbook_url: String,
     /// The settings for periodic probes (`watch`).
     pub poll: ProbeScheduleConfig,
-    /// The limit on concurrently executing runs; default 16, 1 to 1000. Each run uses tools and data copies on the
-    /// hosts.
+    /// The limit on concurrently executing runs. Each run uses tools and data copies on the hosts.
     pub runs_concurrent: u32,
-    /// How long a shutdown waits for runs to reach a resumable point; default 30 s, at most 10 m.
+    /// How long a shutdown waits for runs to reach a resumable point.
     pub shutdown_grace: Duration,
     /// The files and folders that `clusters` names.
     pub cluster_files: Vec<PathBuf>,
@@ -105,12 +107,9 @@ pub struct Config {
 pub struct Webhook {
     /// How alert senders authenticate.
     pub auth: WebhookAuth,
-    /// Largest body in bytes; default 10 MiB, 1 KiB to 256 MiB: an Alertmanager group of 10,000
-    /// alerts has about 8 MiB.
+    /// The largest body in bytes. An Alertmanager group of 10,000 alerts has about 8 MiB.
     pub max_body: u64,
-    /// The total size of all bodies in flight, in bytes; 1 KiB to 4 GiB, and at least `max_body`. The default is 64
-    /// MiB, or `max_body` if larger, which fits six maximum-size bodies or thousands of typical ones. Above it, the
-    /// webhook returns 503 and Alertmanager retries.
+    /// The total size of all bodies in flight, in bytes. Above it, the webhook returns 503 and Alertmanager retries.
     pub bodies_max: u64,
 }
 
@@ -129,9 +128,6 @@ pub enum WebhookAuth {
     Hmac(PathBuf),
 }
 
-/// The default of `webhook.bodies_max`.
-pub(crate) const DEFAULT_TOTAL_BODY_BYTES: u64 = 64 << 20;
-
 /// A token of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
@@ -141,17 +137,6 @@ pub struct Token {
     pub role: Role,
     /// The file that contains the token.
     pub file: PathBuf,
-}
-
-/// The settings for the periodic probes of all clusters, including healthy ones.
-#[derive(Clone, Copy, Debug)]
-pub struct ProbeScheduleConfig {
-    /// The interval between probes; default 10 s, 1 s to 5 m. Loss estimates are based on the latest probe.
-    pub every: Duration,
-    /// The timeout of one probe; default 8 s, 1 s to 60 s. etcd's own health check takes 7 s without quorum.
-    pub timeout: Duration,
-    /// The limit on concurrent cluster probes; default 64, 1 to 10,000.
-    pub concurrent: u32,
 }
 
 impl Config {
@@ -168,36 +153,6 @@ impl Config {
 
     /// The default configuration: a loopback address, no clusters, and paths in `folder` that need not exist.
     pub fn without_file(folder: &Path) -> Self {
-        Self {
-            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9912)),
-            rules: ["rules/responses", "rules/playbooks"].map(|path| folder.join(path)).into(),
-            builtin_rules: false,
-            store: folder.join("data"),
-            postgres: None,
-            retention_finished: Duration::from_hours(90 * 24),
-            tls: None,
-            self_signed: None,
-            webhook: Webhook {
-                auth: WebhookAuth::None,
-                max_body: 10 << 20,
-                bodies_max: DEFAULT_TOTAL_BODY_BYTES,
-            },
-            tokens: Vec::new(),
-            proxy: None,
-            external_url: None,
-            notify: Vec::new(),
-            pages_by_outage: false,
-            slack: None,
-            runbook_url: DEFAULT_RUNBOOK_URL.to_owned(),
-            poll: ProbeScheduleConfig {
-                every: Duration::from_secs(10),
-                timeout: Duration::from_secs(8),
-                concurrent: 64,
-            },
-            runs_concurrent: 16,
-            shutdown_grace: Duration::from_secs(30),
-            cluster_files: Vec::new(),
-            clusters: Vec::new(),
-        }
+        RootKeys::omitted().plain_settings(folder)
     }
 }

@@ -5,25 +5,91 @@ use std::{collections::BTreeMap, ops::Range, sync::PoisonError};
 use super::{
     endpoint, etcd, host_services,
     hosts::{self, SshSettings},
-    kubernetes, maintenance, schedule,
+    kubernetes::{self, KubernetesKeys},
+    maintenance,
+    schedule::{self, Schedule},
     shared::ClusterReadContext,
 };
-use crate::config::values::field::host_of;
+use crate::config::{
+    keys::{Keys as _, keys, require},
+    values::field::host_of,
+};
 use quorate_domain::{
     alert::labels::Matchers,
     base::id::{ClusterName, HostName},
-    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode, power::Power},
+    inventory::{
+        Cluster, DEFAULT_SHARD, DisruptionBudget, Endpoint, Etcd, Host, Kubernetes, LossBudget,
+        Mode, PolicyEntry, Triggers, power::Power,
+    },
+    maintenance::Window,
     node::conditions::ConditionTable,
     rules::{
-        codes,
-        entry::{disruption_budget, labels, loss_budget, policy, triggers},
-        response::parse::matchers,
+        codes, entry,
+        form::ValueSchema,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, NamingConvention, first_line_span, read_keyword},
+            read::{DiagnosticSink, NamingConvention, first_line_span},
         },
     },
 };
+
+keys! {
+    pub(in crate::config) struct ClusterKeys<'n> {
+        /// The cluster's name. Must be unique.
+        name: Option<String> = required(parsed(ValueSchema::name(NamingConvention::Kebab), read_kebab_name));
+        /// Selects the alerts that belong to this cluster. Required if there are several clusters.
+        r#match: Option<Matchers> = optional(MATCHERS);
+        /// Custom labels, available as `cluster.labels` in expressions.
+        labels: Option<BTreeMap<String, String>> =
+            optional(parsed(|| ValueSchema::map(ValueSchema::TEXT), |node, sink| Some(entry::labels(node, sink))));
+        /// The shard that manages this cluster. Each shard needs a replica. Ignored with the embedded store.
+        shard: Option<String> = optional(parsed(NAME, read_kebab_name)).documented_default(DEFAULT_SHARD);
+        /// `observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without
+        /// approval, within `loss_budget`.
+        mode: Mode = or(OneOf(&Mode::ALL, Mode::label), "propose");
+        /// The exceptions to `mode`, by playbook and node. The first entry that matches a run decides. It has no effect
+        /// in `observe` mode.
+        policy: Option<Vec<PolicyEntry>> =
+            optional(parsed(entry::policy_schema, |node, sink| Some(entry::policy(node, sink))));
+        /// What opens the incidents of the built-in repairs. With `probes`, they also start while monitoring is down.
+        /// Responses without `watch: auto` keep their own triggers.
+        triggers: Option<Triggers> =
+            optional(parsed(entry::triggers_schema, entry::triggers)).documented_default(["alerts"]);
+        /// The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs
+        /// approval.
+        loss_budget: Option<LossBudget> = optional(parsed(entry::loss_budget_schema, entry::loss_budget));
+        /// The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes.
+        etcd: Option<&'n Node> = optional(part("etcd"));
+        /// The cluster's hosts, by name. Required with `etcd.members`, except with layout `statefulset`, which has no
+        /// hosts.
+        hosts: Option<&'n Node> =
+            optional(Unread(|| ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host")))));
+        /// How hosts with `transport: ssh` are reached.
+        ssh: SshSettings = section();
+        /// Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).
+        agent: &'static str = or(["installed", "push"].as_slice(), "installed");
+        /// Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`,
+        /// where it is the cluster that runs the etcd pods.
+        kubernetes: Option<&'n Node> = optional(Unread(KubernetesKeys::schema));
+        /// The limits on nodes that quorate cordons, taints, drains or deletes without approval.
+        disruption_budget: Option<DisruptionBudget> =
+            optional(parsed(entry::disruption_budget_schema, |node, sink| Some(entry::disruption_budget(node, sink))));
+        /// The Prometheus server that monitors this cluster.
+        prometheus: Option<&'n Node> = optional(part("prometheus"));
+        /// The cluster's Alertmanager, which quorate queries for firing alerts and silences.
+        alertmanager: Option<&'n Node> = optional(part("alertmanager"));
+        /// Maintenance windows, during which no repair starts. Each is a one-off period, or recurs in the format of
+        /// Alertmanager's `time_intervals`.
+        maintenance: Option<Vec<Window>> = optional(List(maintenance::WINDOW));
+        /// Playbooks to run periodically, each with its interval. A scheduled playbook may only read, or maintain
+        /// etcd's database as `etcd-defragment` does.
+        schedule: Option<Schedule> = optional(parsed_in(schedule::schema, schedule::read));
+    }
+}
+
+fn read_kebab_name(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
+    NamingConvention::Kebab.read(node, sink).map(str::to_owned)
+}
 
 /// Reads one cluster entry. Also returns the source span of its name.
 pub(in crate::config) fn read(
@@ -55,47 +121,28 @@ fn read_entry(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Cluster, Range<usize>)> {
     let errors = sink.error_count();
-    let mut fields = MapReader::of(node, sink)?;
-    let named = fields.require("name", sink);
-    let matches = if shared.alone { fields.get("match") } else { fields.require("match", sink) };
-    let matches = match matches {
-        Some(node) => matchers(node, sink),
-        None => Matchers::parse("{}").ok(),
-    };
-    let labels = fields.get("labels").map_or_default(|node| labels(node, sink));
-    let infrastructure = read_infrastructure(node, &mut fields, shared, sink);
-    let schedule = schedule::read(fields.get("schedule"), sink);
-    let prometheus =
-        fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
-    let matches = matches.map(|given| alert_matchers(given, prometheus.as_ref()));
-    let (manager, polls_alerts) = fields
-        .get("alertmanager")
-        .and_then(|node| endpoint::read_alertmanager(node, shared, sink))
-        .unzip();
-    let shard_name = fields.get("shard").and_then(|node| NamingConvention::Kebab.read(node, sink));
-    let words = Mode::ALL.map(Mode::label);
-    let mode =
-        fields.get("mode").and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
-    let policy = fields.get("policy").map_or_default(|node| policy(node, sink));
-    let triggers = fields.get("triggers").and_then(|node| triggers(node, sink));
-    let budget_at = fields.get("loss_budget");
-    let budget = budget_at.and_then(|node| loss_budget(node, sink));
-    let disruptions = fields.get("disruption_budget").map(|node| disruption_budget(node, sink));
-    let windows = fields.get("maintenance").map(|node| maintenance::read(node, sink));
-    fields.finish(sink);
-
-    if let Some(node) = budget_at
-        && matches!(budget, Some(LossBudget::Revisions(_)))
+    let keys = ClusterKeys::read(node, shared.folder, sink)?;
+    if !shared.alone {
+        require(node, "match", sink);
+    }
+    let infrastructure = read_infrastructure(node, &keys, shared, sink);
+    let prometheus = keys.prometheus.and_then(|node| endpoint::read_prometheus(node, shared, sink));
+    let (manager, polls_alerts) =
+        keys.alertmanager.and_then(|node| endpoint::read_alertmanager(node, shared, sink)).unzip();
+    if let Some(node) = node.get("loss_budget")
+        && matches!(keys.loss_budget, Some(LossBudget::Revisions(_)))
         && infrastructure.etcd.as_ref().is_some_and(|etcd| etcd.write_rate_max.is_none())
     {
         report_missing_write_rate(node, sink);
     }
 
-    let named = named?;
+    let matches =
+        if node.get("match").is_some() { keys.r#match } else { Matchers::parse("{}").ok() };
+    let (named, schedule) = (node.get("name")?, keys.schedule.unwrap_or_default());
     let cluster = Cluster {
-        name: ClusterName::from(NamingConvention::Kebab.read(named, sink)?),
-        matches: matches?,
-        labels,
+        name: ClusterName::from(keys.name?),
+        matches: alert_matchers(matches?, prometheus.as_ref()),
+        labels: keys.labels.unwrap_or_default(),
         // Clone instead of moving: the cluster stays in memory, and a clone's vectors have no spare capacity.
         etcd: infrastructure.etcd.as_ref()?.clone(),
         hosts: infrastructure.hosts.into_iter().collect(),
@@ -111,17 +158,17 @@ fn read_entry(
         alertmanager: manager,
         polls_alerts: polls_alerts.unwrap_or_default(),
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
-        mode: mode.unwrap_or(Mode::Propose),
-        policy,
-        triggers: triggers.unwrap_or_default(),
-        loss_budget: budget,
-        disruption_budget: disruptions.unwrap_or_default(),
+        mode: keys.mode,
+        policy: keys.policy.unwrap_or_default(),
+        triggers: keys.triggers.unwrap_or_default(),
+        loss_budget: keys.loss_budget,
+        disruption_budget: keys.disruption_budget.unwrap_or_default(),
         schedule: schedule.intervals,
         schedule_windows: schedule.windows,
-        maintenance: windows.unwrap_or_default(),
+        maintenance: keys.maintenance.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
         config_dir: shared.config_dir.to_owned(),
-        shard: shard_name.map(str::to_owned),
+        shard: keys.shard,
     };
     // After an error in this entry, the invalid setting may have been a control target.
     if shared.control_targets.is_some() && sink.error_count() == errors {
@@ -166,31 +213,33 @@ struct ClusterInfrastructure {
 
 fn read_infrastructure(
     node: &Node,
-    fields: &mut MapReader<'_>,
+    keys: &ClusterKeys<'_>,
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> ClusterInfrastructure {
     let layout = node.get("etcd").and_then(|etcd| etcd.get("layout")?.as_str());
     let has_pods = layout == Some("statefulset");
-    let ssh = fields.get("ssh").map(|node| SshSettings::read(node, shared.folder, sink));
-    let agent =
-        fields.get("agent").and_then(|node| read_keyword(node, &["installed", "push"], sink));
-    let section =
-        if has_pods { fields.require("kubernetes", sink) } else { fields.get("kubernetes") };
-    let section = section.map(|node| kubernetes::read(node, shared.folder, sink));
-    let kubernetes::KubernetesSection { way, management, api_port, services: common, conditions } =
-        section.unwrap_or_default();
-    let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
+    let etcd_at = keys.etcd;
+    if has_pods {
+        require(node, "kubernetes", sink);
+        ClusterKeys::reject(node, "hosts", sink);
+    } else if etcd_at.is_some_and(|etcd| etcd.get("endpoints").is_none()) {
+        require(node, "hosts", sink);
+    }
+    let hosts_at = keys.hosts.filter(|_| !has_pods);
+    let section = keys.kubernetes.and_then(|node| kubernetes::read(node, shared.folder, sink));
+    let kubernetes::KubernetesSection {
+        way,
+        management,
+        api_port,
+        services: common,
+        conditions,
+        template_at,
+    } = section.unwrap_or_default();
+    let (ssh, push) = (&keys.ssh, keys.agent == "push");
     let ways =
         hosts::HostAccessSettings { ssh, push, kubernetes: way.as_ref(), folder: shared.folder };
-    let etcd_at = fields.get("etcd");
-    let hosts_at = match etcd_at {
-        Some(_) if has_pods => None,
-        Some(etcd) if etcd.get("endpoints").is_none() => fields.require("hosts", sink),
-        Some(_) | None => fields.get("hosts"),
-    };
     reject_empty_entry(node, sink);
-    let template_at = node.get("kubernetes").and_then(|section| section.get("nodes"));
     if let Some(node) = template_at.filter(|_| has_pods) {
         let message = "`nodes` does not apply to layout `statefulset`";
         let help = "to repair these nodes, add another cluster entry without `etcd`";

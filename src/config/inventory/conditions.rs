@@ -1,9 +1,18 @@
 //! Reads `kubernetes.conditions`: the remedy for each node condition.
 
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Described as _, Either, Form as _, OneOf},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::{
     node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy, bad_status},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node, ScalarValue, YamlValue,
             read::{DiagnosticSink, MapReader, read_keyword},
@@ -12,11 +21,30 @@ use quorate_domain::{
 };
 
 /// The statuses that can be a problem. `Unknown` never is.
-pub(in crate::config) const STATUSES: &[&str] = &["True", "False"];
+const STATUSES: &[&str] = &["True", "False"];
 
-pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> ConditionTable {
-    let mut table = ConditionTable::default();
-    let Some(mut fields) = MapReader::of(node, sink) else { return table };
+const REMEDY: OneOf<Remedy> = OneOf(&Remedy::ALL, Remedy::label);
+
+keys! {
+    struct ConditionKeys {
+        /// The status that is a problem. Defaults to `False` for the conditions of EKS's node monitoring agent,
+        /// otherwise to `True`.
+        status: Option<bool> = optional(parsed(Either(STATUSES, BOOL), read_status));
+        /// What to do about the problem. `reboot` and `replace` drain the node first.
+        remedy: Option<Remedy> = required(REMEDY);
+    }
+}
+
+pub(super) fn schema() -> ValueSchema {
+    ValueSchema::map(Either(REMEDY, ConditionKeys::schema).schema())
+}
+
+pub(super) fn read(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<ConditionTable> {
+    let (mut table, mut fields) = (ConditionTable::default(), MapReader::of(node, sink)?);
     for (key, value) in fields.take_remaining() {
         if key.name == "Ready" {
             let message = "`Ready` cannot have a remedy here";
@@ -26,11 +54,11 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> ConditionTable
             let (message, help) =
                 ("condition types are case-sensitive", format!("did you mean `{known}`?"));
             sink.add_help(&codes::BAD_NAME, &key.span, message, help);
-        } else if let Some(entry) = read_entry(value, bad_status(&key.name), sink) {
+        } else if let Some(entry) = read_entry(value, bad_status(&key.name), folder, sink) {
             table.0.insert(key.name.clone(), entry);
         }
     }
-    table
+    Some(table)
 }
 
 /// The default condition that differs from `name` only in case. Its remedy would silently stay in force.
@@ -43,16 +71,14 @@ fn misspelt_default(name: &str) -> Option<&'static str> {
 fn read_entry(
     node: &Node,
     default_status: bool,
+    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(bool, Remedy)> {
     if !matches!(node.kind, YamlValue::Map(_)) {
-        return Some((default_status, read_remedy(node, sink)?));
+        return Some((default_status, REMEDY.read(node, folder, sink)?));
     }
-    let mut fields = MapReader::of(node, sink)?;
-    let status = fields.get("status").map_or(Some(default_status), |node| read_status(node, sink));
-    let remedy = fields.require("remedy", sink).and_then(|node| read_remedy(node, sink));
-    fields.finish(sink);
-    status.zip(remedy)
+    let keys = ConditionKeys::read(node, folder, sink)?;
+    node.get("status").map_or(Some(default_status), |_| keys.status).zip(keys.remedy)
 }
 
 /// Reads a status. Without quotes, YAML makes it a boolean.
@@ -63,11 +89,6 @@ fn read_status(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<bool> {
     Some(read_keyword(node, STATUSES, sink)? == "True")
 }
 
-fn read_remedy(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Remedy> {
-    let label = read_keyword(node, Remedy::LABELS, sink)?;
-    Remedy::ALL.into_iter().find(|remedy| remedy.label() == label)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,7 +96,7 @@ mod tests {
     fn read_table(text: &str) -> (Vec<(bool, Remedy)>, Vec<&'static str>) {
         let mut sink = DiagnosticSink::new("clusters.yaml", text);
         let root = crate::config::files::parse_single_document(&mut sink, "a test").unwrap();
-        let table = read(&root, &mut sink);
+        let table = read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
         (table.0.into_values().collect(), sink.finish().iter().map(|one| one.id).collect())
     }
 

@@ -2,21 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
-use super::kubernetes::PORT_RANGE;
+use super::etcd::EtcdKeys;
 use crate::config::{
     Config,
     values::field::{canonicalize_existing, read_url},
 };
 use quorate_domain::{
-    inventory::{
-        discovery::{DISTRIBUTIONS, Discovery},
-        platform::ENDPOINTS_LAYOUT,
-    },
+    inventory::{discovery::Discovery, platform::ENDPOINTS_LAYOUT},
     rules::{
         codes,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, count, first_line_span, list, read_keyword},
+            read::{DiagnosticSink, first_line_span, list},
         },
     },
 };
@@ -30,13 +27,10 @@ const STATE_DIR: &str = "/var/lib/quorate";
 /// Reads `endpoints`, `distribution` and `scrape_port` from `section`. `None` if it has no `endpoints`.
 pub(super) fn read(
     section: &Node,
-    fields: &mut MapReader<'_>,
+    keys: &EtcdKeys<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Discovery> {
-    let endpoints = fields.get("endpoints");
-    let distribution =
-        fields.get("distribution").and_then(|node| read_keyword(node, DISTRIBUTIONS, sink));
-    let scrape_port = fields.get("scrape_port").and_then(|node| count(node, &PORT_RANGE, sink));
+    let EtcdKeys { endpoints, distribution, scrape_port, .. } = *keys;
     let Some(listed) = endpoints else {
         let given = [distribution.map(|_| "distribution"), scrape_port.map(|_| "scrape_port")];
         for key in given.into_iter().flatten() {

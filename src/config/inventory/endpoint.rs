@@ -1,9 +1,17 @@
 //! Reads a cluster's `prometheus` and `alertmanager` sections.
 
-use super::{etcd, shared::ClusterReadContext};
+use super::{
+    etcd::{self, ClientTlsKeys},
+    shared::ClusterReadContext,
+};
 use crate::config::{
-    server::listener,
-    values::field::{BaseDir, read_url},
+    keys::{
+        Keys as _,
+        forms::{FILE, Form as _, List, URL},
+        keys,
+    },
+    server::listener::BasicAuthKeys,
+    values::field::BaseDir,
 };
 use quorate_domain::{
     alert::labels::Matchers,
@@ -12,59 +20,96 @@ use quorate_domain::{
         codes,
         response::parse::matchers,
         yaml::{
-            Node,
-            read::{DiagnosticSink, MapReader, boolean, first_line_span, list, text},
+            Node, YamlValue,
+            read::{DiagnosticSink, first_line_span, text},
         },
     },
 };
 
-pub(in crate::config) fn read_prometheus(
+keys! {
+    pub(in crate::config) struct PrometheusKeys<'n> {
+        /// The base URL of its API.
+        url: Option<String> = required(URL);
+        /// Label matchers that select this cluster's series when several clusters share a Prometheus. A query result
+        /// with another value for one of these labels is unknown. Without `match`, such an alert is ignored.
+        selector: Option<Matchers> = optional(parsed(MATCHERS, read_selector));
+        common: EndpointKeys<'n> = flatten();
+    }
+
+    pub(in crate::config) struct AlertmanagerKeys<'n> {
+        /// The base URL of its API.
+        url: Option<&'n Node> = alternative(Unread(URL));
+        /// The base URL of each instance of an HA set.
+        urls: Option<&'n Node> = alternative(Unread(NonEmpty(URL)));
+        /// Declares that no route leads to quorate's webhook. The alerts that quorate reads every minute then count as
+        /// delivered, and no heartbeat is expected.
+        poll_only: bool = or(BOOL, false);
+        common: EndpointKeys<'n> = flatten();
+    }
+
+    pub(in crate::config) struct EndpointKeys<'n> {
+        /// A private CA, and a client certificate for mutual TLS. Without it, the system's CAs are trusted.
+        tls: Option<&'n Node> = optional(Unread(ClientTlsKeys::schema));
+        /// The credentials that quorate sends to this server.
+        auth: Option<Credentials> = optional(parsed_in(CredentialKeys::schema, read_credentials));
+        /// The tenant in Mimir or Cortex; sent as `X-Scope-OrgID`.
+        tenant_id: Option<String> = optional(parsed(TEXT, read_tenant_id));
+    }
+
+    struct CredentialKeys<'n> {
+        /// The file that contains the bearer token.
+        bearer_file: Option<&'n Node> = alternative(Unread(FILE));
+        /// HTTP basic authentication.
+        basic: Option<&'n Node> = alternative(Unread(BasicAuthKeys::schema));
+    }
+}
+
+pub(super) fn read_prometheus(
     node: &Node,
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Endpoint> {
-    let mut fields = MapReader::of(node, sink)?;
-    let url = fields.require("url", sink).and_then(|node| read_url(node, false, sink));
-    let selector = fields.get("selector").and_then(|node| read_selector(node, sink));
-    let endpoint = read_common_keys(fields, shared, sink);
+    let PrometheusKeys { url, selector, common } = PrometheusKeys::read(node, shared.folder, sink)?;
+    let endpoint = common.into_endpoint(shared, sink);
     Some(Endpoint { url: url?, selector, ..endpoint })
 }
 
 /// Returns the endpoint and the value of `poll_only`.
-pub(in crate::config) fn read_alertmanager(
+pub(super) fn read_alertmanager(
     node: &Node,
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Endpoint, bool)> {
-    let mut fields = MapReader::of(node, sink)?;
-    let poll_only =
-        fields.get("poll_only").and_then(|node| boolean(node, sink)).unwrap_or_default();
-    let nodes = match ["url", "urls"].map(|key| fields.get(key)) {
-        [Some(one), None] => Some(std::slice::from_ref(one)),
-        [None, Some(several)] => list(several, sink),
-        _ => Some(&[][..]),
+    let keys = AlertmanagerKeys::read(node, shared.folder, sink)?;
+    let is_empty = |list: &Node| matches!(&list.kind, YamlValue::Seq(items) if items.is_empty());
+    let urls = match (keys.url, keys.urls) {
+        (Some(one), None) => URL.read(one, shared.folder, sink).map(|url| vec![url]),
+        (None, Some(several)) if !is_empty(several) => List(URL).read(several, shared.folder, sink),
+        _ => {
+            let message = "set either `url`, or `urls` with at least one URL";
+            sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
+            None
+        }
     };
-    if nodes.is_some_and(<[Node]>::is_empty) {
-        let message = "set either `url`, or `urls` with at least one URL";
-        sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
-    }
-    let urls = nodes.unwrap_or_default().iter().filter_map(|node| read_url(node, false, sink));
-    let mut urls = urls.collect::<Vec<_>>().into_iter();
-    let endpoint = read_common_keys(fields, shared, sink);
-    Some((Endpoint { url: urls.next()?, replicas: urls.collect(), ..endpoint }, poll_only))
+    let (endpoint, mut urls) = (keys.common.into_endpoint(shared, sink), urls?.into_iter());
+    Some((Endpoint { url: urls.next()?, replicas: urls.collect(), ..endpoint }, keys.poll_only))
 }
 
-/// Reads the keys that the `prometheus` and `alertmanager` sections share, and reports unknown ones.
-fn read_common_keys(
-    mut fields: MapReader<'_>,
-    shared: &ClusterReadContext<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Endpoint {
-    let auth = fields.get("auth").and_then(|node| read_credentials(node, shared.folder, sink));
-    let tenant_id = fields.get("tenant_id").and_then(|node| read_tenant_id(node, sink));
-    let tls = fields.get("tls").and_then(|node| etcd::read_tls(node, shared, sink));
-    fields.finish(sink);
-    Endpoint { auth, tenant_id, tls, ..Endpoint::unauthenticated("") }
+impl EndpointKeys<'_> {
+    /// An endpoint without a URL.
+    fn into_endpoint(
+        self,
+        shared: &ClusterReadContext<'_>,
+        sink: &mut DiagnosticSink<'_>,
+    ) -> Endpoint {
+        let tls = self.tls.and_then(|node| etcd::read_tls(node, shared, sink));
+        Endpoint {
+            auth: self.auth,
+            tenant_id: self.tenant_id,
+            tls,
+            ..Endpoint::unauthenticated("")
+        }
+    }
 }
 
 /// Label names go into queries unquoted, so they must be plain.
@@ -83,13 +128,14 @@ fn read_credentials(
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Credentials> {
-    let (mut fields, errors) = (MapReader::of(node, sink)?, sink.error_count());
-    let ways = ["bearer_file", "basic"].map(|name| fields.get(name));
-    fields.finish(sink);
-    match ways {
-        [Some(file), None] => folder.read_file_path(file, sink).map(Credentials::Bearer),
-        [None, Some(node)] => listener::read_basic_auth(node, folder, sink)
-            .map(|(user, file)| Credentials::Basic(user, file)),
+    let errors = sink.error_count();
+    let keys = CredentialKeys::read(node, folder, sink)?;
+    match (keys.bearer_file, keys.basic) {
+        (Some(file), None) => FILE.read(file, folder, sink).map(Credentials::Bearer),
+        (None, Some(node)) => {
+            let keys = BasicAuthKeys::read(node, folder, sink)?;
+            Some(Credentials::Basic(keys.username?, keys.password_file?))
+        }
         _ if sink.error_count() > errors => None,
         _ => {
             let message = "expected exactly one of `bearer_file` and `basic`";

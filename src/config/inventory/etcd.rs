@@ -6,67 +6,148 @@ use std::{
     time::Duration,
 };
 
-use super::{discovery, s3, service::read_service, shared::ClusterReadContext, stateful_set};
+use super::{
+    discovery,
+    s3::{self, S3Keys},
+    service::read_service,
+    shared::ClusterReadContext,
+    stateful_set,
+};
 use crate::config::{
+    keys::{Keys as _, keys, require},
     lints::local_checks,
     values::{
-        field::{BaseDir, check_name, read_factor, read_host_path, read_url},
+        field::{BaseDir, read_factor, read_host_path},
         resolve_path::resolve_paths,
     },
 };
 use quorate_domain::{
     base::id::{HostName, MemberName},
-    inventory::{Auth, Backups, Etcd, EtcdToolPaths, Host, Member, Service, Tls, Transport},
+    inventory::{
+        Auth, Backups, Etcd, EtcdToolPaths, Host, Member, Service, Tls, Transport,
+        discovery::DISTRIBUTIONS,
+    },
     rules::{
         codes,
+        form::ValueSchema,
         vocabulary::LAYOUTS,
         yaml::{
             Node,
-            read::{
-                DiagnosticSink, MapReader, count, duration, first_line_span, int, list,
-                read_keyword, suggest, text,
-            },
+            read::{DiagnosticSink, first_line_span, list, read_keyword, suggest, text},
         },
     },
 };
 
-/// The range of `write_rate_max`, in revisions per second. No etcd reaches the upper bound.
-pub(in crate::config) const WRITE_RATE_RANGE: std::ops::RangeInclusive<i64> = 1..=1_000_000;
 /// How long a backup may be kept: an hour at least, ten years at most.
-pub(in crate::config) const BACKUP_AGE_RANGE: std::ops::RangeInclusive<Duration> =
+pub(super) const BACKUP_AGE_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_hours(1)..=Duration::from_hours(24 * 3650);
 /// The range of `keep`, the number of backups per member.
-pub(in crate::config) const BACKUP_COUNT_RANGE: std::ops::RangeInclusive<u32> = 1..=1000;
-/// The risks that `etcd.allow` can accept.
-pub(in crate::config) const ALLOWABLE_RISKS: &[&str] =
-    &["restore_without_bump", "force_new_cluster_below_fix"];
+pub(super) const BACKUP_COUNT_RANGE: std::ops::RangeInclusive<u32> = 1..=1000;
 
-/// The settings that can be given for all members and overridden for one.
-#[derive(Clone, Copy, Default)]
-struct MemberSettingNodes<'n> {
-    data_dir: Option<&'n Node>,
-    wal_dir: Option<&'n Node>,
-    service: Option<&'n Node>,
-    args: Option<&'n Node>,
-}
-
-impl<'n> MemberSettingNodes<'n> {
-    fn read(fields: &mut MapReader<'n>) -> Self {
-        Self {
-            data_dir: fields.get("data_dir"),
-            wal_dir: fields.get("wal_dir"),
-            service: fields.get("service"),
-            args: fields.get("args"),
-        }
+keys! {
+    pub(in crate::config) struct EtcdKeys<'n> {
+        /// How the members are deployed. Required with `members`, and each member's `service` must match it.
+        layout: Option<&'n Node> = optional(Unread(LAYOUTS));
+        /// All members of the etcd cluster.
+        members: Option<&'n Node> = alternative(Unread(NonEmpty(part("member"))));
+        /// Client URLs of members or of a load balancer. quorate reads the members from etcd and uses only its API, so
+        /// `data_dir`, `wal_dir`, `service`, `args` and `tools` do not apply.
+        endpoints: Option<&'n Node> = alternative(Unread(NonEmpty(ADDRESS)));
+        /// With `endpoints`, the platform whose manual recovery procedure `quorate why` links to.
+        distribution: Option<&'static str> = optional(DISTRIBUTIONS);
+        /// With `endpoints`, the port on which Prometheus scrapes the members. Defaults to their client port.
+        scrape_port: Option<u32> = optional(PORT);
+        /// The default data directory of the members. `${member}` is replaced with the member's name.
+        data_dir: Option<&'n Node> = optional(Unread(HOST_PATH));
+        /// The default WAL directory of the members, if the WAL is not in `data_dir`.
+        wal_dir: Option<&'n Node> = optional(Unread(HOST_PATH));
+        /// The default way to start and stop the members.
+        service: Option<&'n Node> = optional(part("service"));
+        /// How quorate passes extra arguments to etcd at startup. `command` appends them to `start`. A systemd unit
+        /// receives them through `drop_in` (the default) or a file. Not supported for pods.
+        args: Option<&'n Node> = optional(part("args"));
+        /// TLS settings for quorate's connections to the members.
+        tls: Option<&'n Node> = optional(Unread(ClientTlsKeys::schema));
+        /// Credentials for etcd, if it uses password authentication.
+        auth: Option<AuthKeys> = optional(nested());
+        /// Programs on the members' hosts.
+        tools: ToolKeys = section();
+        /// Snapshots and data copies, which are stored on each member's own host, or on the server with `endpoints`.
+        backups: BackupKeys<'n> = section();
+        /// The maximum number of revisions per second that clients can write. Used to calculate an upper bound on lost
+        /// revisions.
+        write_rate_max: Option<u32> = optional(1..=1_000_000);
+        /// Risks that you accept. `restore_without_bump` allows a restore with an `etcdutl` that cannot bump the
+        /// revision. `force_new_cluster_below_fix` allows `--force-new-cluster` with an etcd version in which it has
+        /// known bugs.
+        allow: Option<Vec<&'static str>> =
+            optional(List(["restore_without_bump", "force_new_cluster_below_fix"].as_slice()));
     }
 
-    fn or(self, other: Self) -> Self {
-        Self {
-            data_dir: self.data_dir.or(other.data_dir),
-            wal_dir: self.wal_dir.or(other.wal_dir),
-            service: self.service.or(other.service),
-            args: self.args.or(other.args),
-        }
+    pub(in crate::config) struct MemberKeys<'n> {
+        /// The value of etcd's `--name`. In a StatefulSet, the pod name.
+        name: Option<String> = required(NAME);
+        /// The member's client URL.
+        client: Option<String> = required(ADDRESS);
+        /// The member's peer URL, which identifies it in etcd's member list.
+        peer: Option<String> = required(ADDRESS);
+        /// The member's metrics URL, if it has a metrics listener.
+        metrics: Option<String> = optional(ADDRESS);
+        /// The member's `instance` label in Prometheus. Defaults to the address of `client` or `metrics`.
+        instance: Option<String> = optional(TEXT);
+        /// One of the cluster's `hosts`. Required except in a StatefulSet.
+        host: Option<&'n Node> = optional(Unread(NAME));
+        /// Overrides `etcd.data_dir`. One of the two is required.
+        data_dir: Option<&'n Node> = optional(Unread(HOST_PATH));
+        /// Overrides `etcd.wal_dir`.
+        wal_dir: Option<&'n Node> = optional(Unread(HOST_PATH));
+        /// Overrides `etcd.service`. One of the two is required.
+        service: Option<&'n Node> = optional(part("service"));
+        /// Overrides `etcd.args`.
+        args: Option<&'n Node> = optional(part("args"));
+    }
+
+    pub(super) struct ClientTlsKeys {
+        /// The CA certificates that signed the server's certificate.
+        ca_file: Option<PathBuf> = required(FILE);
+        /// quorate's client certificate. Requires `key_file`.
+        cert_file: Option<PathBuf> = optional(FILE);
+        /// The client certificate's private key.
+        key_file: Option<PathBuf> = optional(FILE);
+    }
+
+    pub(in crate::config) struct AuthKeys {
+        /// The etcd user.
+        username: Option<String> = required(TEXT);
+        /// The file that contains the password.
+        password_file: Option<PathBuf> = required(FILE);
+    }
+
+    pub(in crate::config) struct ToolKeys {
+        /// Restores snapshots. Defaults to `/usr/bin/etcdutl`, or `/usr/local/bin/etcdutl` in a StatefulSet.
+        etcdutl: Option<PathBuf> = optional(HOST_PATH);
+        /// The etcd binary used to read copies of member data. Defaults to `/usr/bin/etcd`, or `/usr/local/bin/etcd` in
+        /// a StatefulSet.
+        etcd: Option<PathBuf> = optional(HOST_PATH);
+    }
+
+    pub(in crate::config) struct BackupKeys<'n> {
+        /// The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under
+        /// `data_dir` in a StatefulSet. With `endpoints` it is on the server, and defaults to `backups/CLUSTER` beside
+        /// the store, or `/var/lib/quorate/backups/CLUSTER` if the store is `/var/lib/quorate` or PostgreSQL.
+        dir: Option<PathBuf> = optional(HOST_PATH);
+        /// The free disk space that a repair needs in `dir`, as a multiple of the data size.
+        min_free: f64 = or(
+            parsed(ValueSchema::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), read_factor),
+            format!("{}x", Backups::defaults_for_dir("").min_free_factor),
+        );
+        /// The number of recent backups to keep per member, besides those that cover as many scheduled intervals. Also
+        /// the number of repairs whose old data is kept.
+        keep: u32 = or(BACKUP_COUNT_RANGE, Backups::defaults_for_dir("").keep);
+        /// Backups older than this are deleted, except for the newest one.
+        max_age: Option<Duration> = optional(BACKUP_AGE_RANGE);
+        /// An S3-compatible bucket to which `etcd-backup` uploads each verified backup.
+        s3: Option<&'n Node> = optional(Unread(S3Keys::schema));
     }
 }
 
@@ -77,26 +158,17 @@ pub(in crate::config) fn read(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Etcd> {
-    let mut fields = MapReader::of(node, sink)?;
-    let discovery = discovery::read(node, &mut fields, sink).map(Box::new);
-    let [layout, listed] = ["layout", "members"]
-        .map(|key| if discovery.is_some() { fields.get(key) } else { fields.require(key, sink) });
-    let tls = fields.get("tls").and_then(|node| read_tls(node, shared, sink));
-    let auth = fields.get("auth").and_then(|node| read_auth(node, shared.folder, sink));
-    let common = MemberSettingNodes::read(&mut fields);
-    let (tools_at, backups_at) = (fields.get("tools"), fields.get("backups"));
-    let rate = fields.get("write_rate_max").and_then(|node| int(node, &WRITE_RATE_RANGE, sink));
-    let allow = fields.get("allow").and_then(|node| list(node, sink)).unwrap_or_default();
-    fields.finish(sink);
-    let allow = allow
-        .iter()
-        .filter_map(|item| read_keyword(item, ALLOWABLE_RISKS, sink))
-        .map(str::to_owned)
-        .collect();
-    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
+    let keys = EtcdKeys::read(node, shared.folder, sink)?;
+    let discovery = discovery::read(node, &keys, sink).map(Box::new);
+    let tls = keys.tls.and_then(|node| read_tls(node, shared, sink));
+    let auth = keys.auth.as_ref().and_then(|it| {
+        Some(Auth { username: it.username.clone()?, password_file: it.password_file.clone()? })
+    });
+    let allow = keys.allow.iter().flatten().map(|risk| (*risk).to_owned()).collect();
+    let write_rate_max = keys.write_rate_max.map(u64::from);
     if discovery.is_some() {
         let mut backups =
-            read_backups(backups_at, shared.backups_root.join(cluster), shared.folder, sink);
+            read_backups(keys.backups, shared.backups_root.join(cluster), shared.folder, sink);
         backups.journal_dir = Some(shared.store.to_owned());
         return Some(Etcd {
             discovery,
@@ -109,14 +181,16 @@ pub(in crate::config) fn read(
         });
     }
 
-    let layout = layout.and_then(|node| Some((node, read_keyword(node, LAYOUTS, sink)?)));
-    let listed = listed?;
+    require(node, "layout", sink);
+    require(node, "members", sink);
+    let layout = keys.layout.and_then(|node| Some((node, read_keyword(node, LAYOUTS, sink)?)));
+    let listed = keys.members?;
     let items = list(listed, sink)?;
     if items.is_empty() {
         sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one member");
     }
     let read = items.iter().filter_map(|item| {
-        let member = read_member(item, common, hosts, sink)?;
+        let member = read_member(item, &keys, hosts, shared.folder, sink)?;
         let machine = match &member.service {
             Service::StatefulSet(_) => Transport::Pod(vec![member.name.to_string()]),
             Service::Command(_)
@@ -131,8 +205,8 @@ pub(in crate::config) fn read(
         check_layout(&members, node, layout, sink);
     }
     stateful_set::check_members_are_pods(&members, listed, sink);
-    let tools = read_tools(tools_at, &members, sink);
-    let backups = read_backups(backups_at, default_backup_dir(&members), shared.folder, sink);
+    let tools = tool_paths(keys.tools, &members);
+    let backups = read_backups(keys.backups, default_backup_dir(&members), shared.folder, sink);
     Some(Etcd { members, discovery, tls, auth, tools, write_rate_max, backups, allow })
 }
 
@@ -182,53 +256,49 @@ fn check_layout(members: &[Member], node: &Node, layout: &str, sink: &mut Diagno
     }
 }
 
+/// Reads a member, which inherits some of the keys of `common`.
 fn read_member(
     node: &Node,
-    common: MemberSettingNodes<'_>,
+    common: &EtcdKeys<'_>,
     hosts: &BTreeMap<HostName, Host>,
+    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Member> {
-    let mut fields = MapReader::of(node, sink)?;
-    let named = fields.require("name", sink);
-    let client = fields.require("client", sink).and_then(|node| read_url(node, true, sink));
-    let peer = fields.require("peer", sink).and_then(|node| read_url(node, true, sink));
-    let metrics = fields.get("metrics").map(|node| read_url(node, true, sink));
-    let instance = fields.get("instance").and_then(|node| text(node, sink)).map(str::to_owned);
-    let own = MemberSettingNodes::read(&mut fields).or(common);
-    // A pod acts as its own host, so it needs no `host` key.
-    let is_pod = own.service.is_some_and(|service| service.get("statefulset").is_some());
-    let host = if is_pod { None } else { fields.require("host", sink) };
-    let span = fields.span.clone();
-    fields.finish(sink);
-    let named = named?;
-    let member_name = text(named, sink).filter(|got| check_name(got, &named.span, sink))?;
-    let host = host.and_then(|node| read_known_host(node, hosts, sink));
-    let host = if is_pod { Some(HostName::from(member_name)) } else { host };
-    for (key, node) in [("data_dir", own.data_dir), ("service", own.service)] {
-        if node.is_none() {
-            let at = first_line_span(sink.text(), &span);
-            let message = format!("{member_name} has no `{key}`, and `etcd.{key}` is not set");
-            sink.add(&codes::MISSING_KEY, &at, message);
+    let keys = MemberKeys::read(node, folder, sink)?;
+    let (data_dir, service) = (keys.data_dir.or(common.data_dir), keys.service.or(common.service));
+    // A pod acts as its own host.
+    let is_pod = service.is_some_and(|service| service.get("statefulset").is_some());
+    if is_pod {
+        MemberKeys::reject(node, "host", sink);
+    } else {
+        require(node, "host", sink);
+    }
+    let name = keys.name?;
+    let host = if is_pod {
+        Some(HostName::from(name.as_str()))
+    } else {
+        keys.host.and_then(|node| read_known_host(node, hosts, sink))
+    };
+    for (key, value) in [("data_dir", data_dir), ("service", service)] {
+        if value.is_none() {
+            let message = format!("{name} has no `{key}`, and `etcd.{key}` is not set");
+            sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
         }
     }
-    let data_dir = own.data_dir.and_then(|node| read_host_path(node, member_name, sink));
-    let wal_dir = own.wal_dir.map(|node| read_host_path(node, member_name, sink));
-    let service = own.service.and_then(|node| read_service(node, own.args, member_name, sink));
+    let data_dir = data_dir.and_then(|node| read_host_path(node, &name, sink));
+    let wal_dir =
+        keys.wal_dir.or(common.wal_dir).and_then(|node| read_host_path(node, &name, sink));
+    let args = keys.args.or(common.args);
+    let service = service.and_then(|node| read_service(node, args, &name, folder, sink));
     Some(Member {
-        name: MemberName::from(member_name),
-        client: client?,
-        peer: peer?,
-        metrics: match metrics {
-            Some(read) => Some(read?),
-            None => None,
-        },
-        instance,
+        name: MemberName::from(name),
+        client: keys.client?,
+        peer: keys.peer?,
+        metrics: keys.metrics,
+        instance: keys.instance,
         host: host?,
         data_dir: data_dir?,
-        wal_dir: match wal_dir {
-            Some(read) => Some(read?),
-            None => None,
-        },
+        wal_dir,
         service: service?,
     })
 }
@@ -301,18 +371,13 @@ pub(in crate::config) fn read_tls(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Tls> {
-    let mut fields = MapReader::of(node, sink)?;
-    let ca_file =
-        fields.require("ca_file", sink).and_then(|node| shared.folder.read_file_path(node, sink));
-    let own = ["cert_file", "key_file"].map(|key| fields.get(key));
-    let at = first_line_span(sink.text(), &fields.span);
-    fields.finish(sink);
-    if own[0].is_some() != own[1].is_some() {
+    let ClientTlsKeys { ca_file, cert_file, key_file } =
+        ClientTlsKeys::read(node, shared.folder, sink)?;
+    if node.get("cert_file").is_some() != node.get("key_file").is_some() {
+        let at = first_line_span(sink.text(), &node.span);
         sink.add(&codes::MISSING_KEY, &at, "`cert_file` and `key_file` must be set together");
     }
-    let [cert_file, key_file] =
-        own.map(|node| node.and_then(|node| shared.folder.read_file_path(node, sink)));
-    if let (Some(path), Some(node)) = (&cert_file, own[0]) {
+    if let (Some(path), Some(node)) = (&cert_file, node.get("cert_file")) {
         local_checks::warn_if_certificate_expiring(
             path,
             shared.certificates,
@@ -324,36 +389,19 @@ pub(in crate::config) fn read_tls(
     Some(Tls { ca_file: ca_file?, cert_file, key_file })
 }
 
-fn read_auth(node: &Node, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Option<Auth> {
-    let mut fields = MapReader::of(node, sink)?;
-    let username = fields.require("username", sink).and_then(|node| text(node, sink));
-    let file =
-        fields.require("password_file", sink).and_then(|node| folder.read_file_path(node, sink));
-    fields.finish(sink);
-    Some(Auth { username: username?.to_owned(), password_file: file? })
-}
-
 /// The first member, if the members are pods of a `StatefulSet`.
 fn first_pod_member(members: &[Member]) -> Option<&Member> {
     members.first().filter(|member| matches!(member.service, Service::StatefulSet(_)))
 }
 
-/// Reads `tools`. The defaults are the paths used by distribution packages, or by etcd's image for pods.
-fn read_tools(
-    node: Option<&Node>,
-    members: &[Member],
-    sink: &mut DiagnosticSink<'_>,
-) -> EtcdToolPaths {
+/// The defaults are the paths used by distribution packages, or by etcd's image for pods.
+fn tool_paths(keys: ToolKeys, members: &[Member]) -> EtcdToolPaths {
     let dir =
         Path::new(if first_pod_member(members).is_some() { "/usr/local/bin" } else { "/usr/bin" });
-    let mut tools = EtcdToolPaths { etcdutl: dir.join("etcdutl"), etcd: dir.join("etcd") };
-    let Some(mut fields) = node.and_then(|node| MapReader::of(node, sink)) else { return tools };
-    let etcdutl = fields.get("etcdutl").and_then(|node| read_host_path(node, "", sink));
-    let etcd = fields.get("etcd").and_then(|node| read_host_path(node, "", sink));
-    fields.finish(sink);
-    tools.etcdutl = etcdutl.unwrap_or(tools.etcdutl);
-    tools.etcd = etcd.unwrap_or(tools.etcd);
-    tools
+    EtcdToolPaths {
+        etcdutl: keys.etcdutl.unwrap_or_else(|| dir.join("etcdutl")),
+        etcd: keys.etcd.unwrap_or_else(|| dir.join("etcd")),
+    }
 }
 
 /// The default of `backups.dir` for listed members. For pods, it is on the data volume, their only persistent storage.
@@ -363,23 +411,17 @@ fn default_backup_dir(members: &[Member]) -> PathBuf {
 }
 
 fn read_backups(
-    node: Option<&Node>,
+    keys: BackupKeys<'_>,
     default_dir: PathBuf,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Backups {
-    let mut backups = Backups::defaults_for_dir(default_dir);
-    let Some(mut fields) = node.and_then(|node| MapReader::of(node, sink)) else { return backups };
-    let dir = fields.get("dir").and_then(|node| read_host_path(node, "", sink));
-    let min_free = fields.get("min_free").and_then(|node| read_factor(node, sink));
-    let keep = fields.get("keep").and_then(|node| count(node, &BACKUP_COUNT_RANGE, sink));
-    backups.max_age =
-        fields.get("max_age").and_then(|node| duration(node, &BACKUP_AGE_RANGE, sink));
-    let bucket = fields.get("s3");
-    fields.finish(sink);
-    backups.keep = keep.map_or(backups.keep, |keep| keep as usize);
-    backups.dir = dir.unwrap_or(backups.dir);
-    backups.min_free_factor = min_free.unwrap_or(backups.min_free_factor);
-    backups.s3 = bucket.and_then(|node| s3::read(node, &backups, folder, sink)).map(Box::new);
+    let mut backups = Backups {
+        min_free_factor: keys.min_free,
+        keep: keys.keep as usize,
+        max_age: keys.max_age,
+        ..Backups::defaults_for_dir(keys.dir.unwrap_or(default_dir))
+    };
+    backups.s3 = keys.s3.and_then(|node| s3::read(node, &backups, folder, sink)).map(Box::new);
     backups
 }

@@ -2,14 +2,18 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use super::service::read_unit_name;
-use crate::config::values::field::read_host_path;
+use super::service::{SYSTEMD_UNIT, read_unit_name};
+use crate::config::{
+    keys::forms::{Described as _, Either, HOST_PATH, Parsed, parsed},
+    values::field::read_host_path,
+};
 use quorate_domain::{
     base::id::HostName,
     host::{API_SERVER, KUBELET, RUNTIME},
     inventory::{Host, HostService, Member, Service},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node,
             read::{DiagnosticSink, MapReader, NamingConvention},
@@ -27,9 +31,19 @@ const CONTROL_PLANE_SERVICES: [(&str, &str); 3] = [
 /// A host's services, keyed by the names that playbooks use.
 pub(in crate::config) type HostServiceMap = BTreeMap<String, HostService>;
 
+pub(super) const SERVICES: Parsed<HostServiceMap, fn() -> ValueSchema> = parsed(
+    || {
+        ValueSchema::map_with_named_keys(
+            NamingConvention::Snake,
+            Either(SYSTEMD_UNIT, HOST_PATH).schema(),
+        )
+    },
+    read,
+);
+
 /// Reads `{kubelet: kubelet.service, api_server: /etc/kubernetes/manifests/kube-apiserver.yaml}`.
-pub(in crate::config) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> HostServiceMap {
-    let Some(mut fields) = MapReader::of(node, sink) else { return HostServiceMap::new() };
+fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<HostServiceMap> {
+    let mut fields = MapReader::of(node, sink)?;
     let mut services = HostServiceMap::new();
     for (key, value) in fields.take_remaining() {
         NamingConvention::Snake.check(&key.name, &key.span, sink);
@@ -41,7 +55,7 @@ pub(in crate::config) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Hos
         };
         services.extend(service.map(|service| (key.name.clone(), service)));
     }
-    services
+    Some(services)
 }
 
 /// A host's default services, as kubeadm and the distribution packages install them.

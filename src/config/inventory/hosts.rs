@@ -6,19 +6,27 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use super::{
-    host_services,
+    host_services::{self, HostServiceMap},
     power::{self, Placeholders},
 };
-use crate::config::values::field::{BaseDir, check_name};
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{NonEmpty, Parsed, TEXT, parsed},
+        keys, require,
+    },
+    values::field::{BaseDir, check_name, require_absolute_program},
+};
 use quorate_domain::{
     base::id::HostName,
     inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport, power::Power},
     node::discovered::{ADDRESS_PLACEHOLDER, NAME_PLACEHOLDER},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node, YamlValue,
-            read::{DiagnosticSink, MapReader, boolean, list, read_keyword, text},
+            read::{DiagnosticSink, MapReader, read_keyword, read_string_list, text},
         },
     },
 };
@@ -38,35 +46,119 @@ const SSH_OPTIONS: &[&str] = &[
     "-oLogLevel=ERROR",
 ];
 /// The path at which the package installs quorate.
-pub(in crate::config) const DEFAULT_QUORATE_PATH: &str = "/usr/bin/quorate";
+const DEFAULT_QUORATE_PATH: &str = "/usr/bin/quorate";
 
 /// The namespace of the pods in `deploy/kubernetes/agent`.
-pub(in crate::config) const AGENT_NAMESPACE: &str = "quorate-agent";
+const AGENT_NAMESPACE: &str = "quorate-agent";
 
-/// The SSH settings shared by all hosts of a cluster.
-#[derive(Debug, Default)]
-pub(in crate::config) struct SshSettings<'n> {
-    user: Option<&'n str>,
-    key_file: Option<PathBuf>,
-    known_hosts_file: Option<PathBuf>,
-    config_file: Option<PathBuf>,
-}
+const HOST_TRANSPORTS: &[&str] = &["local", "ssh"];
+const NODE_TRANSPORTS: &[&str] = &["ssh"];
 
-impl<'n> SshSettings<'n> {
-    pub(in crate::config) fn read(
-        node: &'n Node,
-        folder: &BaseDir<'_>,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> Self {
-        let Some(mut fields) = MapReader::of(node, sink) else { return Self::default() };
-        let user = fields.get("user").and_then(|node| read_shell_safe_word(node, sink));
-        let [key_file, known_hosts_file, config_file] =
-            ["key_file", "known_hosts_file", "config_file"]
-                .map(|key| fields.get(key).and_then(|node| folder.read_file_path(node, sink)));
-        fields.finish(sink);
-        Self { user, key_file, known_hosts_file, config_file }
+/// A string that is safe to pass through a shell unquoted.
+const SHELL_SAFE_WORD: Parsed<String> = parsed(
+    ValueSchema::Text(
+        "a string without spaces or shell metacharacters",
+        Some("^[a-zA-Z0-9._/=:@%+,-]+$"),
+    ),
+    read_shell_safe_word,
+);
+
+/// A command that runs on this machine, without a shell.
+const COMMAND: Parsed<Vec<String>, NonEmpty<Parsed<String>>> =
+    parsed(NonEmpty(TEXT), |node, sink| {
+        require_absolute_program(read_string_list(node, sink)?, node, sink)
+    });
+
+keys! {
+    /// The SSH settings shared by all hosts of a cluster.
+    #[derive(Debug)]
+    pub(in crate::config) struct SshSettings {
+        /// The SSH user.
+        user: Option<String> = optional(SHELL_SAFE_WORD);
+        /// The SSH private key. No other key is offered, unless the SSH configuration names one with `IdentityFile`.
+        key_file: Option<PathBuf> = optional(FILE);
+        /// The SSH known hosts file. quorate connects only to hosts that are in it, or in the system's
+        /// `ssh_known_hosts`.
+        known_hosts_file: Option<PathBuf> = optional(FILE);
+        /// An SSH configuration file to use instead of the user's own.
+        config_file: Option<PathBuf> = optional(FILE);
     }
 
+    pub(in crate::config) struct HostKeys<'n> {
+        /// How quorate reaches the host. `local` is the machine on which quorate runs. Required unless the host has
+        /// `power` and no etcd member.
+        transport: Option<&'n Node> =
+            optional(Unread(Either(HOST_TRANSPORTS, Either(HostCommandKeys::schema, HostPodChoice::schema))));
+        /// The host's IP address or DNS name. Required for SSH and for control plane hosts.
+        address: Option<String> = optional(parsed(SHELL_SAFE_WORD, read_address));
+        /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
+        r#become: Option<Vec<String>> = optional(List(SHELL_SAFE_WORD));
+        /// For SSH, the path of the quorate binary on the host.
+        path: Option<String> = optional(SHELL_SAFE_WORD).documented_default(DEFAULT_QUORATE_PATH);
+        /// The host's zone, available as `cluster.hosts[NAME].zone` in expressions. Disruption budgets use the zone
+        /// labels of nodes instead.
+        zone: Option<String> = optional(TEXT);
+        /// The `spec.providerID` of the host's node.
+        provider_id: Option<String> = optional(TEXT);
+        /// Whether the host runs an API server, which quorate probes at `address`.
+        control_plane: bool = or(BOOL, false);
+        /// The host's systemd units and static pod manifests, by the names that playbooks use. Overrides
+        /// `kubernetes.services`.
+        services: Option<HostServiceMap> = optional(host_services::SERVICES);
+        /// How the host is switched off and on. If omitted, quorate never switches it.
+        power: Option<&'n Node> = optional(part("power"));
+        _agent: () = Reserved;
+    }
+
+    struct HostCommandKeys {
+        /// A local command that starts `quorate agent` on the host: the absolute path of a program, followed by its
+        /// arguments.
+        command: Option<Vec<String>> = required(COMMAND);
+    }
+
+    struct HostPodChoice {
+        /// Connects through the API server to an agent pod from `deploy/kubernetes/agent`. Requires `kubernetes`.
+        pod: Option<HostPodKeys> = required(nested());
+    }
+
+    struct HostPodKeys {
+        pods: AgentPodKeys = flatten();
+        /// The node's name, if it differs from the host's name.
+        node: Option<String> = optional(TEXT);
+    }
+
+    struct AgentPodKeys {
+        /// The namespace of the agent pods.
+        namespace: String = or(TEXT, AGENT_NAMESPACE);
+    }
+
+    pub(super) struct NodeTemplateKeys<'n> {
+        /// How quorate reaches a node. `ssh` connects to its internal IP address, with the cluster's `ssh` settings.
+        /// Required unless there is `power`, which suffices for fencing.
+        transport: Option<&'n Node> =
+            optional(Unread(Either(NODE_TRANSPORTS, Either(NodeCommandKeys::schema, NodePodChoice::schema))));
+        /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
+        r#become: Option<Vec<String>> = optional(List(SHELL_SAFE_WORD));
+        /// For SSH, the path of the quorate binary on the nodes.
+        path: Option<String> = optional(SHELL_SAFE_WORD).documented_default(DEFAULT_QUORATE_PATH);
+        /// How a node is switched off and on. `url`, `system` and `options` name its machine with `${node}`,
+        /// `${provider_id.last}` or a numbered part of its provider ID, such as `${provider_id.1}`.
+        power: Option<&'n Node> = optional(part("node_power"));
+    }
+
+    struct NodeCommandKeys {
+        /// A local command that starts `quorate agent` on the node. `${node}` and `${address}` stand for the node's
+        /// name and IP address.
+        command: Option<Vec<String>> = required(COMMAND);
+    }
+
+    struct NodePodChoice {
+        /// Connects through the API server to the node's agent pod.
+        pod: Option<AgentPodKeys> = required(nested());
+    }
+}
+
+impl SshSettings {
     /// Builds the `ssh` command that runs `agent` at an address.
     fn command(&self, address: &str, agent: Vec<String>) -> Vec<String> {
         let mut argv: Vec<String> =
@@ -83,7 +175,7 @@ impl<'n> SshSettings<'n> {
         let known = path(&self.known_hosts_file)
             .map(|file| format!("UserKnownHostsFile={}", quote_option_value(&file)));
         option(&["-o"], known);
-        option(&["-l"], self.user.map(str::to_owned));
+        option(&["-l"], self.user.clone());
         argv.extend(["--".to_owned(), address.to_owned()]);
         argv.extend(agent);
         argv
@@ -99,12 +191,11 @@ fn quote_option_value(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Reads a string that is safe to pass through a shell unquoted.
-fn read_shell_safe_word<'n>(node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Option<&'n str> {
+fn read_shell_safe_word(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
     let got = text(node, sink)?;
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-/=:@%+,".contains(c);
     if !got.is_empty() && got.chars().all(plain) {
-        return Some(got);
+        return Some(got.to_owned());
     }
     let message = format!("{got:?} is not safe to pass through a shell on the remote host");
     let help = "use letters, digits and `._-/=:@%+,`; put anything else in a script on the host";
@@ -115,7 +206,7 @@ fn read_shell_safe_word<'n>(node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Op
 /// The cluster-wide settings for reaching hosts.
 #[derive(Debug)]
 pub(in crate::config) struct HostAccessSettings<'n> {
-    pub(in crate::config) ssh: SshSettings<'n>,
+    pub(in crate::config) ssh: &'n SshSettings,
     /// Whether quorate copies its own program over SSH, to run as the agent on hosts for which no `path` to an
     /// installed one is configured.
     pub(in crate::config) push: bool,
@@ -155,38 +246,42 @@ fn read_host(
     ways: &HostAccessSettings<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Host> {
-    let mut fields = MapReader::of(node, sink)?;
-    let address = fields.get("address").map(|node| read_address(node, sink));
-    let zone = fields.get("zone").and_then(|node| text(node, sink));
-    let provider_id = fields.get("provider_id").and_then(|node| text(node, sink));
-    let access = HostAccessKeys::from_fields(&mut fields, node.get("power").is_some(), sink);
-    let plane = fields.get("control_plane");
-    let control_plane = plane.and_then(|node| boolean(node, sink)).unwrap_or_default();
-    let services = fields.get("services").map(|node| host_services::read(node, sink));
-    let power = fields
-        .get("power")
-        .and_then(|node| power::read(node, Placeholders::Refused, ways.folder, sink));
-    fields.reject_unsupported(&["agent"], sink);
-    let span = fields.span.clone();
-    fields.finish(sink);
-    if let Some(node) = plane.filter(|_| control_plane && address.is_none()) {
-        let message =
-            "a control plane host needs an `address`, where quorate probes its API server";
-        sink.add(&codes::MISSING_KEY, &node.span, message);
+    let keys = HostKeys::read(node, ways.folder, sink)?;
+    let HostKeys { address, zone, provider_id, control_plane, .. } = keys;
+    let power =
+        keys.power.and_then(|node| power::read(node, Placeholders::Refused, ways.folder, sink));
+    if keys.power.is_none() {
+        require(node, "transport", sink);
     }
-    if address.is_none() && access.transport.and_then(Node::as_str) == Some("ssh") {
-        sink.add(&codes::MISSING_KEY, &span, "`transport: ssh` needs an `address`");
+    if node.get("address").is_none() {
+        if let Some(node) = node.get("control_plane").filter(|_| control_plane) {
+            let message =
+                "a control plane host needs an `address`, where quorate probes its API server";
+            sink.add(&codes::MISSING_KEY, &node.span, message);
+        }
+        if keys.transport.and_then(Node::as_str) == Some("ssh") {
+            sink.add(&codes::MISSING_KEY, &node.span, "`transport: ssh` needs an `address`");
+        }
+        if provider_id.is_none() && keys.power.is_some() && keys.transport.is_none() {
+            let message = "a host without `transport` needs an `address` or a `provider_id`, by which its node is found";
+            sink.add(&codes::MISSING_KEY, &node.span, message);
+        }
     }
-    if address.is_none() && provider_id.is_none() && access.has_power && access.transport.is_none()
-    {
-        let message = "a host without `transport` needs an `address` or a `provider_id`, by which its node is found";
-        sink.add(&codes::MISSING_KEY, &span, message);
-    }
-    let address = address.flatten();
-    let transport = access.transport(name, address, ways, sink)?;
-    let [address, provider_id, zone] =
-        [address, provider_id, zone].map(|text| text.map(str::to_owned));
-    let services = services.unwrap_or_default();
+    let transport = match keys.transport {
+        None => keys.power.map(|_| Transport::NONE)?,
+        Some(node) if node.get("command").is_some() => {
+            Transport::Agent(HostCommandKeys::read(node, ways.folder, sink)?.command?)
+        }
+        Some(node) if node.get("pod").is_some() => {
+            let pod = HostPodChoice::read(node, ways.folder, sink)?.pod?;
+            ways.pod_transport(&pod.pods, pod.node.as_deref().unwrap_or(name), node, sink)?
+        }
+        Some(node) => match read_keyword(node, HOST_TRANSPORTS, sink)? {
+            "local" => Transport::Local,
+            _ => ways.ssh_transport(address.as_deref()?, keys.r#become, keys.path),
+        },
+    };
+    let services = keys.services.unwrap_or_default();
     Some(Host { address, provider_id, zone, control_plane, transport, services, power })
 }
 
@@ -197,15 +292,26 @@ pub(super) fn read_node_template(
     ways: &HostAccessSettings<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Host, BTreeMap<String, Power>)> {
-    let mut fields = MapReader::of(node, sink)?;
-    let access = HostAccessKeys::from_fields(&mut fields, node.get("power").is_some(), sink);
+    let keys = NodeTemplateKeys::read(node, ways.folder, sink)?;
     let (power, by_node) =
-        fields.get("power").map_or_default(|node| power::by_node::read(node, ways.folder, sink));
-    fields.finish(sink);
-    if let Some(node) = access.transport.filter(|node| node.as_str().is_some()) {
-        read_keyword(node, &["ssh"], sink)?;
+        keys.power.map_or_default(|node| power::by_node::read(node, ways.folder, sink));
+    if keys.power.is_none() {
+        require(node, "transport", sink);
     }
-    let transport = access.transport(NAME_PLACEHOLDER, Some(ADDRESS_PLACEHOLDER), ways, sink)?;
+    let transport = match keys.transport {
+        None => keys.power.map(|_| Transport::NONE)?,
+        Some(node) if node.get("command").is_some() => {
+            Transport::Agent(NodeCommandKeys::read(node, ways.folder, sink)?.command?)
+        }
+        Some(node) if node.get("pod").is_some() => {
+            let pods = NodePodChoice::read(node, ways.folder, sink)?.pod?;
+            ways.pod_transport(&pods, NAME_PLACEHOLDER, node, sink)?
+        }
+        Some(node) => {
+            read_keyword(node, NODE_TRANSPORTS, sink)?;
+            ways.ssh_transport(ADDRESS_PLACEHOLDER, keys.r#become, keys.path)
+        }
+    };
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) = &transport
         && (transport == Transport::NONE
             || argv.iter().any(|argument| {
@@ -218,85 +324,41 @@ pub(super) fn read_node_template(
     let help = format!(
         "use `ssh`, `{{pod: {{}}}}`, or a `command` that contains `{NAME_PLACEHOLDER}` or `{ADDRESS_PLACEHOLDER}`"
     );
-    sink.add_help(&codes::WRONG_TYPE, &access.transport?.span, message, help);
+    sink.add_help(&codes::WRONG_TYPE, &keys.transport?.span, message, help);
     None
 }
 
-/// The keys that say how a host is reached.
-struct HostAccessKeys<'n> {
-    has_power: bool,
-    transport: Option<&'n Node>,
-    path: Option<&'n Node>,
-    prefix: Option<&'n Node>,
-}
-
-impl<'n> HostAccessKeys<'n> {
-    fn from_fields(
-        fields: &mut MapReader<'n>,
-        has_power: bool,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> Self {
-        let transport =
-            if has_power { fields.get("transport") } else { fields.require("transport", sink) };
-        Self { has_power, transport, path: fields.get("path"), prefix: fields.get("become") }
+impl HostAccessSettings<'_> {
+    /// `prefix` precedes the agent's command, and `path` names an installed agent.
+    fn ssh_transport(
+        &self,
+        address: &str,
+        prefix: Option<Vec<String>>,
+        path: Option<String>,
+    ) -> Transport {
+        let mut agent = prefix.unwrap_or_default();
+        if self.push && path.is_none() {
+            return Transport::Push(self.ssh.command(address, agent));
+        }
+        agent.extend([path.unwrap_or_else(|| DEFAULT_QUORATE_PATH.to_owned()), "agent".to_owned()]);
+        Transport::Agent(self.ssh.command(address, agent))
     }
 
-    fn transport(
+    /// A `quorate pod` command, which takes the place of `ssh`.
+    fn pod_transport(
         &self,
-        name: &str,
-        address: Option<&str>,
-        ways: &HostAccessSettings<'_>,
+        pods: &AgentPodKeys,
+        node: &str,
+        at: &Node,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<Transport> {
-        if self.transport.is_none() {
-            return self.has_power.then_some(Transport::NONE);
+        if self.kubernetes.is_none() {
+            let message = "the `pod` transport needs `kubernetes` in the cluster's entry";
+            sink.add(&codes::MISSING_KEY, &at.span, message);
         }
-        let path =
-            self.path.map_or(Some(DEFAULT_QUORATE_PATH), |node| read_shell_safe_word(node, sink));
-        let agent = self.prefix.map_or(Some(Vec::new()), |node| read_shell_safe_words(node, sink));
-        let (path, mut agent, transport) = (path?, agent?, self.transport?);
-        Some(if transport.get("command").is_some() {
-            let mut fields = MapReader::of(transport, sink)?;
-            let command = fields.require("command", sink);
-            fields.finish(sink);
-            Transport::Agent(read_argv(command?, sink)?)
-        } else if transport.get("pod").is_some() {
-            Transport::Pod(read_pod_transport(name, transport, ways.kubernetes, sink)?)
-        } else if read_keyword(transport, &["local", "ssh"], sink)? == "local" {
-            Transport::Local
-        } else if ways.push && self.path.is_none() {
-            Transport::Push(ways.ssh.command(address?, agent))
-        } else {
-            agent.extend([path.to_owned(), "agent".to_owned()]);
-            Transport::Agent(ways.ssh.command(address?, agent))
-        })
+        let words = vec![format!("--namespace={}", pods.namespace), format!("--node={node}")];
+        Some(Transport::Pod(pod_relay_command(self.kubernetes?, words)))
     }
-}
-
-/// Turns `{pod: {namespace: N, node: NAME}}` into a `quorate pod` command, which takes the place of `ssh`.
-fn read_pod_transport(
-    host: &str,
-    transport: &Node,
-    way: Option<&Kubernetes>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Vec<String>> {
-    let mut outer = MapReader::of(transport, sink)?;
-    let inner = outer.require("pod", sink);
-    outer.finish(sink);
-    let mut fields = MapReader::of(inner?, sink)?;
-    let mut argv = Vec::new();
-    for (key, usual) in [("namespace", AGENT_NAMESPACE), ("node", host)] {
-        // The template in `kubernetes.nodes` applies to every node, so it does not accept a `node` key.
-        let given = if usual == NAME_PLACEHOLDER { None } else { fields.get(key) };
-        let given = given.and_then(|node| text(node, sink));
-        argv.push(format!("--{key}={}", given.unwrap_or(usual)));
-    }
-    fields.finish(sink);
-    if way.is_none() {
-        let message = "the `pod` transport needs `kubernetes` in the cluster's entry";
-        sink.add(&codes::MISSING_KEY, &transport.span, message);
-    }
-    Some(pod_relay_command(way?, argv))
 }
 
 /// Builds the `quorate pod` command for the pod that the arguments in `words` select.
@@ -310,26 +372,13 @@ fn pod_relay_command(way: &Kubernetes, words: Vec<String>) -> Vec<String> {
     argv
 }
 
-fn read_address<'n>(node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Option<&'n str> {
+fn read_address(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
     let got = read_shell_safe_word(node, sink)?;
     if got.starts_with('-') {
         sink.add(&codes::BAD_NAME, &node.span, format!("{got:?} is not an address"));
         return None;
     }
     Some(got)
-}
-
-fn read_shell_safe_words(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<String>> {
-    let items = list(node, sink)?;
-    items.iter().map(|item| read_shell_safe_word(item, sink).map(str::to_owned)).collect()
-}
-
-/// Reads a command that runs on this machine, without a shell.
-fn read_argv(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<String>> {
-    let items = list(node, sink)?;
-    let words: Option<Vec<String>> =
-        items.iter().map(|item| text(item, sink).map(str::to_owned)).collect();
-    crate::config::values::field::require_absolute_program(words?, node, sink)
 }
 
 /// Creates a host for each member of a `StatefulSet`: the helper pod that a run starts on the member's volume.
@@ -367,7 +416,7 @@ mod tests {
         let mut sink = DiagnosticSink::new("clusters.yaml", &text);
         let root = crate::config::files::parse_single_document(&mut sink, "a test").unwrap();
         let folder = BaseDir(Path::new("/"));
-        let ssh = SshSettings::read(root.get("ssh").unwrap(), &folder, &mut sink);
+        let ssh = &SshSettings::read(root.get("ssh").unwrap(), &folder, &mut sink).unwrap();
         let hosts = read(
             root.get("hosts").unwrap(),
             &HostAccessSettings { ssh, push, kubernetes: None, folder: &folder },

@@ -3,8 +3,16 @@
 use super::{
     conditions,
     host_services::{self, HostServiceMap},
+    hosts::NodeTemplateKeys,
 };
-use crate::config::values::field::BaseDir;
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{FILE, Form as _},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::{
     inventory::Kubernetes,
     node::conditions::ConditionTable,
@@ -12,70 +20,94 @@ use quorate_domain::{
         codes,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, boolean, count, first_line_span, text},
+            read::{DiagnosticSink, first_line_span},
         },
     },
 };
 
-/// The values of `api_port`.
-pub(in crate::config) const PORT_RANGE: std::ops::RangeInclusive<u32> = 1..=65_535;
+keys! {
+    pub(super) struct KubernetesKeys<'n> {
+        access: AccessKeys<'n> = flatten();
+        /// The port on which each control plane's API server listens. Default: the kubeconfig's port if it points at a
+        /// control plane, otherwise 6443.
+        api_port: Option<u32> = optional(PORT);
+        /// How to reach the worker nodes that `hosts` does not list. If omitted, they are repaired through the API
+        /// only.
+        nodes: Option<&'n Node> = optional(Unread(NodeTemplateKeys::schema));
+        /// Changes to the default remedies for node conditions, by condition type, such as `KernelDeadlock: replace`.
+        /// `Ready` is not allowed.
+        conditions: Option<ConditionTable> = optional(parsed_in(conditions::schema, conditions::read));
+        /// The management cluster, if Cluster API or Argo CD manages this cluster from another one.
+        management: Option<Kubernetes> = optional(parsed_in(AccessKeys::schema, |node, folder, sink| {
+            read_api_access(AccessKeys::read(node, folder, sink)?, node, folder, sink)
+        }));
+        /// The systemd units and static pod manifests for all hosts. Set this if `kubelet`, `runtime`, `api_server`,
+        /// `controller_manager` or `scheduler` differs from the kubeadm default.
+        services: Option<HostServiceMap> = optional(host_services::SERVICES);
+    }
 
-/// The parsed `kubernetes` section.
-#[derive(Debug, Default)]
-pub(in crate::config) struct KubernetesSection {
-    pub(in crate::config) way: Option<Kubernetes>,
-    pub(in crate::config) management: Option<Kubernetes>,
-    pub(in crate::config) api_port: Option<u16>,
-    /// The services that override the defaults on all hosts.
-    pub(in crate::config) services: Option<HostServiceMap>,
-    pub(in crate::config) conditions: ConditionTable,
-}
-
-/// Reads a cluster's `kubernetes` section. The section, and its optional `management` subsection, must each say how to
-/// reach an API server: `{kubeconfig: F, context: C}` or `{in_cluster: true}`.
-pub(in crate::config) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> KubernetesSection {
-    let Some(mut fields) = MapReader::of(node, sink) else { return KubernetesSection::default() };
-    let services = fields.get("services").map(|node| host_services::read(node, sink));
-    let conditions = fields.get("conditions").map(|node| conditions::read(node, sink));
-    fields.get("nodes"); // `hosts::read_node_template` reads it.
-    let management = fields.get("management").and_then(|node| MapReader::of(node, sink));
-    let management = management.and_then(|fields| read_api_access(fields, folder, sink));
-    let api_port = fields.get("api_port").and_then(|node| count(node, &PORT_RANGE, sink));
-    let api_port = api_port.and_then(|port| u16::try_from(port).ok());
-    KubernetesSection {
-        way: read_api_access(fields, folder, sink),
-        api_port,
-        management,
-        services: Some(services.unwrap_or_default()),
-        conditions: conditions.unwrap_or_default(),
+    pub(super) struct AccessKeys<'n> {
+        /// The kubeconfig file for the cluster.
+        kubeconfig: Option<&'n Node> = optional(Unread(FILE));
+        /// The kubeconfig context to use. Required if the file has several.
+        context: Option<String> = optional(TEXT);
+        /// Whether quorate runs in a pod of the cluster and uses that pod's service account.
+        in_cluster: bool = or(BOOL, false);
     }
 }
 
+/// The parsed `kubernetes` section.
+#[derive(Debug, Default)]
+pub(super) struct KubernetesSection<'n> {
+    pub(super) way: Option<Kubernetes>,
+    pub(super) management: Option<Kubernetes>,
+    pub(super) api_port: Option<u16>,
+    /// The services that override the defaults on all hosts.
+    pub(super) services: Option<HostServiceMap>,
+    pub(super) conditions: ConditionTable,
+    /// `nodes`, which needs the cluster's other settings.
+    pub(super) template_at: Option<&'n Node>,
+}
+
+pub(super) fn read<'n>(
+    node: &'n Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<KubernetesSection<'n>> {
+    let keys = KubernetesKeys::read(node, folder, sink)?;
+    Some(KubernetesSection {
+        way: read_api_access(keys.access, node, folder, sink),
+        api_port: keys.api_port.and_then(|port| u16::try_from(port).ok()),
+        management: keys.management,
+        services: Some(keys.services.unwrap_or_default()),
+        conditions: keys.conditions.unwrap_or_default(),
+        template_at: keys.nodes,
+    })
+}
+
+/// How to reach an API server: `{kubeconfig: F, context: C}` or `{in_cluster: true}`. `map` has these keys.
 fn read_api_access(
-    mut fields: MapReader<'_>,
+    keys: AccessKeys<'_>,
+    map: &Node,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Kubernetes> {
-    let [file, context, in_cluster] =
-        ["kubeconfig", "context", "in_cluster"].map(|key| fields.get(key));
-    let span = fields.span.clone();
-    fields.finish(sink);
-    let in_cluster = in_cluster.and_then(|node| boolean(node, sink)).unwrap_or_default();
-    let way = match (file, context, in_cluster) {
+    let (file, context) = (keys.kubeconfig, map.get("context"));
+    let way = match (file, context, keys.in_cluster) {
         (None, None, true) => return Some(Kubernetes::InCluster),
-        (Some(file), context, false) => Kubernetes::Kubeconfig {
-            file: folder.read_file_path(file, sink)?,
-            context: context.and_then(|node| text(node, sink)).map(str::to_owned),
-        },
+        (Some(file), _, false) => {
+            Kubernetes::Kubeconfig { file: FILE.read(file, folder, sink)?, context: keys.context }
+        }
         (Some(_), _, true) | (None, Some(_), true) | (None, _, false) => {
             let message = "expected exactly one of `kubeconfig` and `in_cluster: true`";
             let help = "set `{kubeconfig: FILE}`, with `context: NAME` if the file has several contexts; use \
                 `{in_cluster: true}` if quorate runs in a pod of this cluster";
-            sink.add_help(&codes::MISSING_KEY, &first_line_span(sink.text(), &span), message, help);
+            sink.add_help(
+                &codes::MISSING_KEY,
+                &first_line_span(sink.text(), &map.span),
+                message,
+                help,
+            );
             return None;
         }
     };

@@ -4,14 +4,23 @@ use std::ops::{Range, RangeInclusive};
 
 use jiff::tz::TimeZone;
 
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Described as _, Either, INTEGER, NonEmpty, Parsed, TEXT, Unread, parsed_in},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::{
     base::time::Time,
     maintenance::{MINUTES_PER_DAY, RecurringWindow, Window},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, first_line_span, list, text},
+            read::{DiagnosticSink, first_line_span, list, text},
         },
     },
 };
@@ -65,18 +74,48 @@ fn parse_in_range(word: &str, bounds: RangeInclusive<i16>) -> Option<i16> {
     word.parse().ok().filter(|number| bounds.contains(number))
 }
 
-pub(in crate::config) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Window> {
-    let items = list(node, sink).unwrap_or_default();
-    items.iter().filter_map(|item| read_window(item, sink)).collect()
+pub(super) const WINDOW: Parsed<Window, fn() -> ValueSchema> =
+    parsed_in(|| Either(PeriodKeys::schema, IntervalKeys::schema).schema(), read_window);
+
+const RANGES: Unread<NonEmpty<Either<Parsed<String>, ValueSchema>>> =
+    Unread(NonEmpty(Either(TEXT, INTEGER)));
+
+keys! {
+    struct PeriodKeys {
+        /// The start of the window, such as `2027-01-09T22:00:00+01:00`.
+        from: Option<Time> = required(parsed(TEXT, read_time));
+        /// The end of the window.
+        to: Option<Time> = required(parsed(TEXT, read_time));
+    }
+
+    struct IntervalKeys<'n> {
+        /// Time ranges within a day. Defaults to the whole day.
+        times: Option<&'n Node> = optional(Unread(NonEmpty(TimeOfDayKeys::schema)));
+        /// Days of the week, such as `saturday` or `monday:friday`. The week starts on Sunday.
+        weekdays: Option<&'n Node> = optional(Unread(NonEmpty(TEXT)));
+        /// Days of the month, such as `1:5`, or `-3:-1` for the last three.
+        days_of_month: Option<&'n Node> = optional(RANGES);
+        /// Months, such as `january:march` or `1:3`.
+        months: Option<&'n Node> = optional(RANGES);
+        /// Years, such as `2027:2028`.
+        years: Option<&'n Node> = optional(RANGES);
+        /// The time zone, such as `Europe/Berlin` or `Local`.
+        location: TimeZone = or(parsed(TEXT, read_time_zone), "UTC");
+    }
+
+    struct TimeOfDayKeys {
+        /// The start time, such as `09:30`.
+        start_time: Option<i16> = required(parsed(TEXT, read_minute_of_day));
+        /// The end time on the same day, up to `24:00`.
+        end_time: Option<i16> = required(parsed(TEXT, read_minute_of_day));
+    }
 }
 
-fn read_window(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Window> {
-    let mut fields = MapReader::of(node, sink)?;
+fn read_window(node: &Node, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Option<Window> {
     if node.get("from").is_none() && node.get("to").is_none() {
-        return Some(Window::Recurring(Box::new(read_interval(fields, sink))));
+        return Some(Window::Recurring(Box::new(read_interval(node, folder, sink)?)));
     }
-    let [from, to] = ["from", "to"].map(|key| read_time(fields.require(key, sink)?, sink));
-    fields.finish(sink);
+    let PeriodKeys { from, to } = PeriodKeys::read(node, folder, sink)?;
     require_nonempty_range(from?..to?, node, "swap `from` and `to`", sink).map(Window::Once)
 }
 
@@ -111,36 +150,36 @@ fn read_nonempty_list<'n>(node: Option<&'n Node>, sink: &mut DiagnosticSink<'_>)
     items
 }
 
-fn read_interval(mut fields: MapReader<'_>, sink: &mut DiagnosticSink<'_>) -> RecurringWindow {
-    let (errors, span) = (sink.error_count(), first_line_span(sink.text(), &fields.span));
-    let times = read_nonempty_list(fields.get("times"), sink).iter();
-    let times: Vec<_> = times.filter_map(|item| read_minute_range(item, sink)).collect();
-    let ranges: [Vec<_>; 4] = CALENDAR_FIELDS.each_ref().map(|unit| {
-        let all = read_nonempty_list(fields.get(unit.0), sink).iter();
-        all.filter_map(|item| read_calendar_range(item, unit, sink)).collect()
+fn read_interval(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<RecurringWindow> {
+    let (errors, span) = (sink.error_count(), first_line_span(sink.text(), &node.span));
+    let keys = IntervalKeys::read(node, folder, sink)?;
+    let times = read_nonempty_list(keys.times, sink).iter();
+    let times: Vec<_> = times.filter_map(|item| read_minute_range(item, folder, sink)).collect();
+    let lists = [keys.weekdays, keys.days_of_month, keys.months, keys.years];
+    let ranges: [Vec<_>; 4] = std::array::from_fn(|index| {
+        let all = read_nonempty_list(lists[index], sink).iter();
+        all.filter_map(|item| read_calendar_range(item, &CALENDAR_FIELDS[index], sink)).collect()
     });
-    let location = fields.get("location").and_then(|node| read_time_zone(node, sink));
-    fields.finish(sink);
     if times.is_empty() && ranges.iter().all(Vec::is_empty) && sink.error_count() == errors {
         let help = "set `from` and `to`, or `times` or `weekdays`; to disable repairs permanently, use `mode: observe`";
         sink.add_help(&codes::MISSING_KEY, &span, "this window would never end", help);
     }
     let [weekdays, days_of_month, months, years] = ranges;
-    let location = location.unwrap_or(TimeZone::UTC);
-    RecurringWindow { times, weekdays, days_of_month, months, years, location }
+    Some(RecurringWindow { times, weekdays, days_of_month, months, years, location: keys.location })
 }
 
-fn read_minute_range(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Range<i16>> {
-    let mut fields = MapReader::of(node, sink)?;
-    let [start, end] =
-        ["start_time", "end_time"].map(|key| read_minute_of_day(fields.require(key, sink)?, sink));
-    fields.finish(sink);
-    require_nonempty_range(
-        start?..end?,
-        node,
-        "to cross midnight, use two ranges: until 24:00 and from 00:00",
-        sink,
-    )
+fn read_minute_range(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Range<i16>> {
+    let keys = TimeOfDayKeys::read(node, folder, sink)?;
+    let help = "to cross midnight, use two ranges: until 24:00 and from 00:00";
+    require_nonempty_range(keys.start_time?..keys.end_time?, node, help, sink)
 }
 
 fn read_minute_of_day(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<i16> {
@@ -189,13 +228,16 @@ fn read_time_zone(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<TimeZone
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::files;
+    use crate::config::{
+        files,
+        keys::forms::{Form as _, List},
+    };
     use quorate_domain::maintenance::current_window_end;
 
     fn parse_windows(text: &str) -> (Vec<Window>, Vec<(&'static str, usize)>) {
         let mut sink = DiagnosticSink::new("windows.yaml", text);
         let root = files::parse_single_document(&mut sink, "windows").unwrap();
-        let windows = read(&root, &mut sink);
+        let windows = List(WINDOW).read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
         (windows, sink.finish().iter().map(|found| (found.id, found.column)).collect())
     }
 

@@ -6,20 +6,20 @@
 //! Each thread parses and drops one file at a time, so a large inventory is never in memory as YAML. The size and depth
 //! limits apply to each file.
 
-mod cluster;
-pub(super) mod conditions;
+pub(super) mod cluster;
+mod conditions;
 pub(super) mod discovery;
-mod endpoint;
+pub(super) mod endpoint;
 pub(super) mod etcd;
 mod host_services;
 pub(super) mod hosts;
-pub(super) mod kubernetes;
+mod kubernetes;
 mod maintenance;
 pub(super) mod policy;
 pub(super) mod power;
-pub(super) mod s3;
+mod s3;
 pub(super) mod schedule;
-mod service;
+pub(super) mod service;
 pub(super) mod shared;
 mod stateful_set;
 
@@ -83,7 +83,7 @@ pub(super) struct ParsedInventory<'t> {
 
 /// Reads the items of `clusters`. Diagnostics for the main configuration file go to `sink`.
 pub(super) fn read<'t>(
-    items: &[Node],
+    items: &[&Node],
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'t>,
 ) -> ParsedInventory<'t> {
@@ -91,7 +91,7 @@ pub(super) fn read<'t>(
     let mut inventory = ParsedInventory { config, ..ParsedInventory::default() };
     let mut sources = Vec::new();
     let mut seen = BTreeSet::new();
-    for item in items {
+    for &item in items {
         if item.as_str().is_none() {
             sources.push(ClusterSource::Entry(item));
             continue;

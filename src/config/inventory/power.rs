@@ -1,6 +1,6 @@
 //! Reads the `power` key of a host, or of the node template.
 
-pub(super) mod by_node;
+pub(in crate::config) mod by_node;
 mod fence_agent;
 mod redfish;
 #[cfg(test)]
@@ -8,7 +8,11 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use crate::config::values::field::BaseDir;
+use self::{fence_agent::FenceAgentKeys, redfish::RedfishKeys};
+use crate::config::{
+    keys::{Keys as _, keys},
+    values::field::BaseDir,
+};
 use quorate_domain::{
     base::id::HostName,
     inventory::{
@@ -20,7 +24,7 @@ use quorate_domain::{
         codes,
         yaml::{
             Node, ScalarValue, YamlValue,
-            read::{DiagnosticSink, MapReader, boolean, first_line_span, text},
+            read::{DiagnosticSink, first_line_span, text},
         },
     },
 };
@@ -40,22 +44,33 @@ pub(super) enum Placeholders {
     Allowed,
 }
 
+keys! {
+    pub(in crate::config) struct PowerKeys<'n> {
+        /// A Redfish controller.
+        redfish: Option<&'n Node> = alternative(Unread(RedfishKeys::schema));
+        /// A ClusterLabs fence agent, for IPMI, hypervisors and clouds.
+        fence_agent: Option<&'n Node> = alternative(Unread(FenceAgentKeys::schema));
+        /// Declares that you have checked that the controller belongs to this host. Otherwise a power-off needs
+        /// approval if nothing identifies the machine.
+        verified: bool = or(BOOL, false);
+        /// Declares that the disks survive a stop of the cloud instance. Required to stop an instance that runs etcd.
+        persistent_disks: bool = or(BOOL, false);
+    }
+}
+
 pub(super) fn read(
     node: &Node,
     placeholders: Placeholders,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Box<Power>> {
-    let (mut fields, errors) = (MapReader::of(node, sink)?, sink.error_count());
-    let drivers = ["redfish", "fence_agent"].map(|key| fields.get(key));
-    let [is_verified, has_persistent_disks] = ["verified", "persistent_disks"]
-        .map(|key| fields.get(key).and_then(|node| boolean(node, sink)).unwrap_or_default());
-    if placeholders == Placeholders::Allowed {
-        fields.get(by_node::NODES_KEY); // `by_node::read` reads it.
-    }
-    fields.finish(sink);
+    let errors = sink.error_count();
+    let keys = match placeholders {
+        Placeholders::Refused => PowerKeys::read(node, folder, sink)?,
+        Placeholders::Allowed => by_node::TemplateKeys::read(node, folder, sink)?.shared,
+    };
     let span = first_line_span(sink.text(), &node.span);
-    let driver = match drivers {
+    let driver = match [keys.redfish, keys.fence_agent] {
         [Some(node), None] => {
             PowerDriver::Redfish(redfish::read(node, placeholders, folder, sink)?)
         }
@@ -74,7 +89,11 @@ pub(super) fn read(
     if sink.error_count() > errors {
         return None; // An invalid option is missing from the driver, so its controller entry would be wrong.
     }
-    Some(Box::new(Power { driver, is_verified, has_persistent_disks }))
+    Some(Box::new(Power {
+        driver,
+        is_verified: keys.verified,
+        has_persistent_disks: keys.persistent_disks,
+    }))
 }
 
 /// Reports each host whose `power` names the same machine as another host's. `node` is the `hosts` section.

@@ -1,9 +1,12 @@
 //! Reads `etcd.backups.s3`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use super::etcd::{BACKUP_AGE_RANGE, BACKUP_COUNT_RANGE};
-use crate::config::values::field::{BaseDir, check_name, read_sole_key, read_url};
+use crate::config::{
+    keys::{Keys as _, keys},
+    values::field::BaseDir,
+};
 use quorate_domain::{
     base::id::is_name,
     inventory::{
@@ -14,15 +17,52 @@ use quorate_domain::{
         codes,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, count, duration, read_keyword, text},
+            read::{DiagnosticSink, count, read_keyword, text},
         },
     },
 };
 
-pub(in crate::config) const DEFAULT_REGION: &str = "us-east-1";
-pub(in crate::config) const CREDENTIAL_KEYWORDS: &[&str] = &["ambient"];
-pub(in crate::config) const KEEP_ALL_KEYWORD: &[&str] = &["all"];
-pub(in crate::config) const ENCRYPTIONS: &[&str] = &["aes256", "bucket_default"];
+const AMBIENT: &[&str] = &["ambient"];
+const KEEP_ALL: &[&str] = &["all"];
+const ENCRYPTIONS: &[&str] = &["aes256", "bucket_default"];
+
+keys! {
+    pub(super) struct S3Keys {
+        /// The bucket, which must exist.
+        bucket: Option<String> = required(NAME);
+        /// The key prefix. Backups are stored under `PREFIX/CLUSTER/`.
+        prefix: Option<String> = optional(parsed(TEXT, read_key_prefix));
+        /// The bucket's region.
+        region: String = or(NAME, "us-east-1");
+        /// The URL of an S3-compatible server. Defaults to Amazon S3.
+        endpoint: Option<String> = optional(URL);
+        /// The CA certificate of `endpoint`. Defaults to the system's CAs.
+        ca_file: Option<PathBuf> = optional(FILE);
+        /// An access key in two files, or `ambient` to use the `AWS_*` variables, a workload identity or the instance
+        /// metadata service.
+        credentials: Option<Credentials> =
+            required(parsed_in(Either(AMBIENT, AccessKeyKeys::schema), read_credentials));
+        /// The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies.
+        /// `aes256` requests SSE-S3, unless that default is a KMS key.
+        encryption: Encryption = or(parsed_in(Either(ENCRYPTIONS, KmsKeys::schema), read_encryption), "aes256");
+        /// The number of backups to keep in the bucket, or `all` to delete none. Defaults to `backups.keep`.
+        keep: Option<usize> = optional(parsed(Either(BACKUP_COUNT_RANGE, KEEP_ALL), read_keep));
+        /// Older backups are deleted from the bucket, except for the newest one. Defaults to `backups.max_age`.
+        max_age: Option<Duration> = optional(BACKUP_AGE_RANGE);
+    }
+
+    struct AccessKeyKeys {
+        /// A file that contains the access key ID.
+        access_key_id_file: Option<PathBuf> = required(FILE);
+        /// A file that contains the secret access key.
+        secret_access_key_file: Option<PathBuf> = required(FILE);
+    }
+
+    struct KmsKeys {
+        /// The ID, alias or ARN of the key for SSE-KMS.
+        kms_key_id: Option<String> = required(parsed(TEXT, read_kms_key_id));
+    }
+}
 
 /// `local` supplies the default retention.
 pub(super) fn read(
@@ -31,54 +71,31 @@ pub(super) fn read(
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<S3> {
-    let mut fields = MapReader::of(node, sink)?;
-    let bucket = fields.require("bucket", sink).and_then(|node| read_url_safe_name(node, sink));
-    let prefix = fields.get("prefix").and_then(|node| read_key_prefix(node, sink));
-    let region = fields.get("region").and_then(|node| read_url_safe_name(node, sink));
-    let endpoint = fields.get("endpoint").and_then(|node| read_url(node, false, sink));
-    let ca_file = fields.get("ca_file").and_then(|node| folder.read_file_path(node, sink));
-    let credentials =
-        fields.require("credentials", sink).and_then(|node| read_credentials(node, folder, sink));
-    let encryption = fields.get("encryption").and_then(|node| read_encryption(node, sink));
-    let (keep, max_age) = read_retention(&mut fields, local, sink);
-    fields.finish(sink);
+    let keys = S3Keys::read(node, folder, sink)?;
+    let keeps_all = keys.keep == Some(S3::KEEP_ALL);
+    if let Some(max_age) = node.get("max_age").filter(|_| keeps_all) {
+        let message = "`max_age` has no effect with `keep: all`";
+        let help = "remove `max_age`, or set `keep` to a number";
+        sink.add_help(&codes::UNKNOWN_KEY, &max_age.span, message, help);
+    }
     Some(S3 {
-        bucket: bucket?,
-        prefix: prefix.unwrap_or_default(),
-        region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
-        endpoint,
-        ca_file,
-        credentials: credentials?,
-        encryption: encryption.unwrap_or(Encryption::Aes256),
-        keep,
-        max_age,
+        bucket: keys.bucket?,
+        prefix: keys.prefix.unwrap_or_default(),
+        region: keys.region,
+        endpoint: keys.endpoint,
+        ca_file: keys.ca_file,
+        credentials: keys.credentials?,
+        encryption: keys.encryption,
+        keep: keys.keep.unwrap_or(local.keep),
+        max_age: keys.max_age.or(local.max_age).filter(|_| !keeps_all),
     })
 }
 
-/// Reads `keep` and `max_age`.
-fn read_retention(
-    fields: &mut MapReader<'_>,
-    local: &Backups,
-    sink: &mut DiagnosticSink<'_>,
-) -> (usize, Option<Duration>) {
-    let (keep, max_age) = (fields.get("keep"), fields.get("max_age"));
-    if let Some(keep) = keep.filter(|node| node.as_str().is_some()) {
-        if let (Some(_), Some(max_age)) = (read_keyword(keep, KEEP_ALL_KEYWORD, sink), max_age) {
-            let message = "`max_age` has no effect with `keep: all`";
-            let help = "remove `max_age`, or set `keep` to a number";
-            sink.add_help(&codes::UNKNOWN_KEY, &max_age.span, message, help);
-        }
-        return (S3::KEEP_ALL, None);
+fn read_keep(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<usize> {
+    if node.as_str().is_some() {
+        return read_keyword(node, KEEP_ALL, sink).map(|_| S3::KEEP_ALL);
     }
-    let keep = keep.and_then(|node| count(node, &BACKUP_COUNT_RANGE, sink));
-    let max_age = max_age.and_then(|node| duration(node, &BACKUP_AGE_RANGE, sink));
-    (keep.map_or(local.keep, |keep| keep as usize), max_age.or(local.max_age))
-}
-
-/// Buckets and regions become part of URLs.
-fn read_url_safe_name(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
-    let got = text(node, sink)?;
-    check_name(got, &node.span, sink).then(|| got.to_owned())
+    count(node, &BACKUP_COUNT_RANGE, sink).map(|keep| keep as usize)
 }
 
 fn read_key_prefix(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
@@ -98,25 +115,32 @@ fn read_credentials(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Credentials> {
     if node.as_str().is_some() {
-        return read_keyword(node, CREDENTIAL_KEYWORDS, sink).map(|_| Credentials::Ambient);
+        return read_keyword(node, AMBIENT, sink).map(|_| Credentials::Ambient);
     }
-    let mut fields = MapReader::of(node, sink)?;
-    let [id, secret] = ["access_key_id_file", "secret_access_key_file"]
-        .map(|key| fields.require(key, sink).and_then(|node| folder.read_file_path(node, sink)));
-    fields.finish(sink);
-    Some(Credentials::Files { access_key_id: id?, secret_access_key: secret? })
+    let keys = AccessKeyKeys::read(node, folder, sink)?;
+    Some(Credentials::Files {
+        access_key_id: keys.access_key_id_file?,
+        secret_access_key: keys.secret_access_key_file?,
+    })
 }
 
-fn read_encryption(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Encryption> {
+fn read_encryption(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Encryption> {
     if node.as_str().is_some() {
         let is_aes = read_keyword(node, ENCRYPTIONS, sink)? == "aes256";
         return Some(if is_aes { Encryption::Aes256 } else { Encryption::BucketDefault });
     }
-    let node = read_sole_key(node, "kms_key_id", sink)?;
+    KmsKeys::read(node, folder, sink)?.kms_key_id.map(Encryption::Kms)
+}
+
+fn read_kms_key_id(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
     let id = text(node, sink)?;
     if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
         sink.add(&codes::BAD_NAME, &node.span, format!("{id:?} is not a KMS key ID, alias or ARN"));
         return None;
     }
-    Some(Encryption::Kms(id.to_owned()))
+    Some(id.to_owned())
 }

@@ -2,6 +2,15 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
+use super::maintenance::WINDOW;
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Described as _, Either, Form as _, List},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     inventory::Cluster,
@@ -11,6 +20,7 @@ use quorate_domain::{
         action::Role,
         codes,
         diagnostic::Diagnostic,
+        form::ValueSchema,
         playbook::model::Playbook,
         yaml::{
             Node, YamlValue,
@@ -21,7 +31,7 @@ use quorate_domain::{
 use quorate_targets::dispatch::catalogue::catalogue;
 
 /// The range of a schedule's interval. The lower bound exists because every run is journaled.
-pub(in crate::config) const INTERVAL_RANGE: RangeInclusive<Duration> =
+const INTERVAL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_hours(24 * 366);
 
 /// A cluster's scheduled playbooks.
@@ -31,36 +41,50 @@ pub(in crate::config) struct Schedule {
     pub(in crate::config) windows: Vec<(PlaybookName, Vec<Window>)>,
 }
 
-/// Reads `{etcd-backup: 6h, etcd-defragment: {every: 7d, windows: [{weekdays: [sunday]}]}}`.
-pub(in crate::config) fn read(node: Option<&Node>, sink: &mut DiagnosticSink<'_>) -> Schedule {
-    let mut schedule = Schedule::default();
-    let Some(mut entries) = node.and_then(|node| MapReader::of(node, sink)) else {
-        return schedule;
-    };
-    for (key, value) in entries.take_remaining() {
-        NamingConvention::Kebab.check(&key.name, &key.span, sink);
-        let name = PlaybookName::from(key.name.as_str());
-        let mut interval = Some(value);
-        if matches!(value.kind, YamlValue::Map(_))
-            && let Some(mut fields) = MapReader::of(value, sink)
-        {
-            interval = fields.require("every", sink);
-            let windows = fields.get("windows").map(|node| read_windows(node, sink));
-            schedule.windows.extend(windows.map(|windows| (name.clone(), windows)));
-            fields.finish(sink);
-        }
-        let interval = interval.and_then(|node| duration(node, &INTERVAL_RANGE, sink));
-        schedule.intervals.extend(interval.map(|interval| (name, interval)));
+keys! {
+    struct EntryKeys {
+        /// The interval between runs.
+        every: Option<Duration> = required(INTERVAL_RANGE);
+        /// The times at which a run may start, in the format of `maintenance`. Defaults to any time.
+        windows: Option<Vec<Window>> = optional(parsed_in(NonEmpty(WINDOW), read_windows));
     }
-    schedule
 }
 
-fn read_windows(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Window> {
+pub(super) fn schema() -> ValueSchema {
+    let entry = Either(INTERVAL_RANGE, EntryKeys::schema);
+    ValueSchema::map_with_named_keys(NamingConvention::Kebab, entry.schema())
+}
+
+/// Reads `{etcd-backup: 6h, etcd-defragment: {every: 7d, windows: [{weekdays: [sunday]}]}}`.
+pub(super) fn read(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Schedule> {
+    let mut schedule = Schedule::default();
+    for (key, value) in MapReader::of(node, sink)?.take_remaining() {
+        NamingConvention::Kebab.check(&key.name, &key.span, sink);
+        let name = PlaybookName::from(key.name.as_str());
+        let entry = match value.kind {
+            YamlValue::Map(_) => EntryKeys::read(value, folder, sink)?,
+            _ => EntryKeys { every: duration(value, &INTERVAL_RANGE, sink), windows: None },
+        };
+        schedule.windows.extend(entry.windows.map(|windows| (name.clone(), windows)));
+        schedule.intervals.extend(entry.every.map(|interval| (name, interval)));
+    }
+    Some(schedule)
+}
+
+fn read_windows(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Vec<Window>> {
     if matches!(&node.kind, YamlValue::Seq(items) if items.is_empty()) {
         let help = "add a window, or remove the key to allow any time";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, "the list is empty", help);
     }
-    super::maintenance::read(node, sink)
+    List(WINDOW).read(node, folder, sink)
 }
 
 fn opens_volumes(playbook: &Playbook) -> bool {
@@ -125,7 +149,7 @@ mod tests {
     fn parse_schedule(text: &str) -> (Schedule, Vec<&'static str>) {
         let mut sink = DiagnosticSink::new("schedule.yaml", text);
         let root = files::parse_single_document(&mut sink, "schedule").unwrap();
-        let schedule = read(Some(&root), &mut sink);
+        let schedule = read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
         (schedule, sink.finish().iter().map(|found| found.id).collect())
     }
 

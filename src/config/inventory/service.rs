@@ -1,34 +1,87 @@
 //! Reads how a member's process is started, stopped and given arguments.
 
-use super::stateful_set;
-use crate::config::values::field::{read_host_path, read_with_member_name};
+use super::stateful_set::{self, StatefulSetKeys};
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Described as _, Either, NonEmpty, Parsed, TEXT, Unread},
+        keys, require,
+    },
+    values::field::{BaseDir, read_host_path, read_with_member_name, require_absolute_program},
+};
 use quorate_domain::{
     inventory::{Commands, ExtraArgsMethod, Service, SystemdUnit},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, first_line_span, list, read_keyword},
+            read::{DiagnosticSink, first_line_span, list, read_keyword},
         },
     },
 };
 
+pub(super) const SYSTEMD_UNIT: ValueSchema =
+    ValueSchema::Text("a systemd unit name ending in `.service`", Some(r"\.service$"));
+
+/// The absolute path of a program, followed by its arguments.
+const COMMAND: Unread<NonEmpty<Parsed<String>>> = Unread(NonEmpty(TEXT));
+
+// The values are read for each member, because they may contain `${member}`.
+keys! {
+    pub(in crate::config) struct ServiceKeys<'n> {
+        /// A systemd unit, such as `etcd.service` or `etcd@${member}.service`.
+        systemd: Option<&'n Node> = alternative(Unread(SYSTEMD_UNIT));
+        /// Custom commands. Each is the absolute path of a program, followed by its arguments, and may contain
+        /// `${member}`. Commands do not run in a shell.
+        command: Option<&'n Node> = alternative(Unread(CommandKeys::schema));
+        /// The path of the member's static pod manifest.
+        static_pod: Option<&'n Node> = alternative(Unread(HOST_PATH));
+        /// The member runs as a pod of a StatefulSet.
+        statefulset: Option<&'n Node> = alternative(Unread(StatefulSetKeys::schema));
+    }
+
+    struct CommandKeys<'n> {
+        /// Starts the member. Any extra etcd arguments are appended.
+        start: Option<&'n Node> = required(COMMAND);
+        /// Sends SIGTERM to the member and returns when the process has exited.
+        stop: Option<&'n Node> = required(COMMAND);
+        /// Prints the member's PID, or nothing if it is not running.
+        status: Option<&'n Node> = required(COMMAND);
+        /// Blocks the member from starting. Requires `unmask`.
+        mask: Option<&'n Node> = optional(COMMAND);
+        /// Reverts `mask`.
+        unmask: Option<&'n Node> = optional(COMMAND);
+        /// Exits with 0 if the member is masked and 1 if it is not. If omitted, quorate treats every mask as its own.
+        is_masked: Option<&'n Node> = optional(COMMAND);
+    }
+
+    struct ArgsFileKeys<'n> {
+        /// The unit's environment file. Arguments are passed as additional environment variables, and this file is not
+        /// modified.
+        env_file: Option<&'n Node> = alternative(Unread(HOST_PATH));
+        /// etcd's configuration file. Arguments are passed in a copy of this file.
+        config_file: Option<&'n Node> = alternative(Unread(HOST_PATH));
+    }
+}
+
+pub(in crate::config) fn args_schema() -> ValueSchema {
+    Either(["drop_in", "command"].as_slice(), ArgsFileKeys::schema).schema()
+}
+
 /// The service of a member, with `${member}` filled in.
-pub(in crate::config) fn read_service(
+pub(super) fn read_service(
     node: &Node,
     args: Option<&Node>,
     member: &str,
+    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Service> {
-    let mut fields = MapReader::of(node, sink)?;
-    let systemd = fields.get("systemd");
-    let pod = fields.get("static_pod");
-    let set = fields.get("statefulset");
-    let command = match systemd.or(pod).or(set) {
-        Some(_) => fields.get("command"),
-        None => fields.require("command", sink),
-    };
-    fields.finish(sink);
+    let ServiceKeys { systemd, command, static_pod: pod, statefulset: set } =
+        ServiceKeys::read(node, folder, sink)?;
+    if systemd.or(pod).or(set).is_none() {
+        require(node, "command", sink);
+    }
     if let Some(second) = [systemd, pod, set, command].into_iter().flatten().nth(1) {
         let message = "a member's service must be exactly one of `systemd`, `static_pod`, `statefulset` or `command`";
         sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &second.span), message);
@@ -39,21 +92,23 @@ pub(in crate::config) fn read_service(
         sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "remove `args`");
     }
     if let Some(node) = set {
-        return stateful_set::read(node, sink).map(|set| Service::StatefulSet(Box::new(set)));
+        return stateful_set::read(node, folder, sink)
+            .map(|set| Service::StatefulSet(Box::new(set)));
     }
     if let Some(node) = pod {
         return read_host_path(node, member, sink).map(Service::StaticPod);
     }
     if let Some(node) = systemd {
-        let by =
-            args.map_or(Some(ExtraArgsMethod::DropIn), |node| read_args_method(node, member, sink));
+        let by = args.map_or(Some(ExtraArgsMethod::DropIn), |node| {
+            read_args_method(node, member, folder, sink)
+        });
         let name = read_unit_name(node, member, sink);
         return Some(Service::Systemd(SystemdUnit { name: name?, args: by? }));
     }
     if let Some(node) = args {
         check_command_args(node, sink);
     }
-    read_commands(command?, member, sink).map(Service::Command)
+    read_commands(command?, member, folder, sink).map(Service::Command)
 }
 
 /// Reads and validates a systemd unit name, which is later used in commands and paths.
@@ -85,21 +140,19 @@ pub(in crate::config) fn read_unit_name(
 fn read_args_method(
     node: &Node,
     member: &str,
+    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ExtraArgsMethod> {
     if node.as_str().is_some() {
         return read_keyword(node, &["drop_in"], sink).map(|_| ExtraArgsMethod::DropIn);
     }
-    let mut fields = MapReader::of(node, sink)?;
-    let (env, config) = (fields.get("env_file"), fields.get("config_file"));
-    let span = fields.span.clone();
-    fields.finish(sink);
-    match (env, config) {
+    let keys = ArgsFileKeys::read(node, folder, sink)?;
+    match (keys.env_file, keys.config_file) {
         (Some(file), None) => read_host_path(file, member, sink).map(ExtraArgsMethod::EnvFile),
         (None, Some(file)) => read_host_path(file, member, sink).map(ExtraArgsMethod::ConfigFile),
         _ => {
             let message = "expected exactly one of `env_file` and `config_file`";
-            sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &span), message);
+            sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
             None
         }
     }
@@ -119,29 +172,29 @@ fn check_command_args(node: &Node, sink: &mut DiagnosticSink<'_>) {
 }
 
 /// Commands that start, stop and find the process.
-fn read_commands(node: &Node, member: &str, sink: &mut DiagnosticSink<'_>) -> Option<Commands> {
-    let mut fields = MapReader::of(node, sink)?;
-    let [start, stop, status] = ["start", "stop", "status"]
-        .map(|key| fields.require(key, sink).map(|node| read_argv(node, member, sink)));
-    let [mask, unmask, is_masked] = ["mask", "unmask", "is_masked"]
-        .map(|key| fields.get(key).and_then(|node| read_argv(node, member, sink)));
-    // Test whether the keys are present, not whether they parsed. An invalid command has already been reported, and
-    // must not be reported again as missing.
-    let masks = ["mask", "unmask"].iter().any(|key| node.get(key).is_some());
-    let span = fields.span.clone();
-    fields.finish(sink);
+fn read_commands(
+    node: &Node,
+    member: &str,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Commands> {
+    let keys = CommandKeys::read(node, folder, sink)?;
+    let [start, stop, status, mask, unmask, is_masked] =
+        [keys.start, keys.stop, keys.status, keys.mask, keys.unmask, keys.is_masked]
+            .map(|node| read_argv(node?, member, sink));
+    // An invalid command has already been reported, and must not be reported again as missing.
+    let masks = keys.mask.or(keys.unmask).is_some();
     if mask.is_some() != unmask.is_some() {
         let message = "`mask` and `unmask` must be set together";
-        sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &span), message);
+        sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
     } else if !masks {
         let message = "`mask` and `unmask` are not set, so an init system could restart a fenced member on an empty \
             data directory";
         let help =
             "set both, or for a systemd unit use `service: {systemd: …}`, which needs neither";
-        sink.add_help(&codes::NO_MASK, &first_line_span(sink.text(), &span), message, help);
+        sink.add_help(&codes::NO_MASK, &first_line_span(sink.text(), &node.span), message, help);
     }
-    let (start, stop, status) = (start??, stop??, status??);
-    Some(Commands { start, stop, status, mask, unmask, is_masked })
+    Some(Commands { start: start?, stop: stop?, status: status?, mask, unmask, is_masked })
 }
 
 /// Reads a command as a list of arguments. It never runs in a shell.
@@ -149,5 +202,5 @@ fn read_argv(node: &Node, member: &str, sink: &mut DiagnosticSink<'_>) -> Option
     let items = list(node, sink)?;
     let words: Option<Vec<String>> =
         items.iter().map(|item| read_with_member_name(item, member, sink)).collect();
-    crate::config::values::field::require_absolute_program(words?, node, sink)
+    require_absolute_program(words?, node, sink)
 }

@@ -2,27 +2,52 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Parsed, parsed},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::{
     inventory::{Cluster, Member, Service, StatefulSet},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, first_line_span, text},
+            read::{DiagnosticSink, first_line_span, text},
         },
     },
 };
 
-/// Reads `{namespace: db, name: etcd, agent_image: …}`.
-pub(in crate::config) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<StatefulSet> {
-    let mut fields = MapReader::of(node, sink)?;
-    let [namespace, name] = ["namespace", "name"]
-        .map(|key| fields.require(key, sink).and_then(|node| read_dns_label(node, sink)));
-    let container = fields.get("container").and_then(|node| read_dns_label(node, sink));
-    let image = fields.require("agent_image", sink).and_then(|node| text(node, sink));
-    fields.finish(sink);
-    let agent_image = image?.to_owned();
-    Some(StatefulSet { namespace: namespace?, name: name?, container, agent_image })
+const DNS_LABEL: Parsed<String> = parsed(
+    ValueSchema::Text("a Kubernetes name", Some("^[a-z0-9]([a-z0-9-]*[a-z0-9])?$")),
+    read_dns_label,
+);
+
+keys! {
+    pub(super) struct StatefulSetKeys {
+        /// The StatefulSet's namespace.
+        namespace: Option<String> = required(DNS_LABEL);
+        /// The StatefulSet's name.
+        name: Option<String> = required(DNS_LABEL);
+        /// The container that runs etcd. Defaults to the first container.
+        container: Option<String> = optional(DNS_LABEL);
+        /// The quorate image for the helper pods that access the members' volumes.
+        agent_image: Option<String> = required(TEXT);
+    }
+}
+
+pub(super) fn read(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<StatefulSet> {
+    let StatefulSetKeys { namespace, name, container, agent_image } =
+        StatefulSetKeys::read(node, folder, sink)?;
+    Some(StatefulSet { namespace: namespace?, name: name?, container, agent_image: agent_image? })
 }
 
 /// Reads and validates a Kubernetes name, which becomes part of API paths.

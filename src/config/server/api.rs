@@ -4,42 +4,99 @@ use std::path::PathBuf;
 
 use crate::config::{
     Config, Token,
-    values::field::{self, BaseDir, read_url},
+    keys::{Keys as _, keys, require},
+    values::field::{BaseDir, read_url},
 };
 use quorate_domain::rules::{
     codes,
+    form::ValueSchema,
     response::Role,
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, list, read_keyword, text},
+        read::{DiagnosticSink, read_keyword, text},
     },
 };
 use quorate_http::auth::proxy::ProxyConfig;
 
-pub(in crate::config) const USER_HEADER: &str = "X-Forwarded-Email";
-pub(in crate::config) const GROUPS_HEADER: &str = "X-Forwarded-Groups";
-pub(in crate::config) const GROUP_SEPARATORS: [&str; 3] = [",", "|", ";"];
+const MTLS: &[&str] = &["mtls"];
 
-pub(in crate::config) fn read(
+keys! {
+    pub(super) struct ApiKeys<'n> {
+        /// The API tokens. Use a separate token for each person or program. Required unless `proxy` is set.
+        tokens: Option<Vec<&'n Node>> = optional(List(Unread(TokenKeys::schema)));
+        /// Single sign-on through an authenticating proxy, such as oauth2-proxy.
+        proxy: Option<ProxyConfig> = optional(parsed_in(ProxyKeys::schema, read_proxy));
+    }
+
+    struct TokenKeys {
+        /// The token's owner, as recorded in the journal.
+        name: Option<String> = required(NAME);
+        /// A viewer can read. An operator can also start runs, pause repairs and acknowledge losses. An approver can
+        /// also approve repairs.
+        role: Option<Role> = required(OneOf(&Role::ALL, Role::label));
+        /// The file that contains the token. During rotation, put the old and new tokens on separate lines.
+        file: Option<PathBuf> = required(FILE);
+    }
+
+    struct ProxyKeys<'n> {
+        /// How the proxy authenticates to quorate.
+        auth: Option<&'n Node> = required(Unread(Either(MTLS, ProxySecretKeys::schema)));
+        /// The header that names the user, as recorded in the journal.
+        user_header: String = or(parsed(ValueSchema::TEXT, read_header_name), "X-Forwarded-Email");
+        /// The header that lists the user's groups.
+        groups_header: String = or(parsed(ValueSchema::TEXT, read_header_name), "X-Forwarded-Groups");
+        /// The character between two groups. Defaults to a pipe for authentik's headers, and otherwise to a comma.
+        groups_separator: Option<&'static str> = optional([",", "|", ";"].as_slice());
+        /// The groups for each role. The highest matching role applies. Other users have no access. Required unless
+        /// `users` is set.
+        roles: GroupKeys<'n> = section();
+        /// The user names for each role, for a proxy that sends no groups.
+        users: UserKeys<'n> = section();
+    }
+
+    struct ProxySecretKeys {
+        /// The file that contains the proxy's secret.
+        secret_file: Option<PathBuf> = required(FILE);
+        /// The header in which the proxy sends the secret. If omitted, the secret is its HTTP basic authentication
+        /// password.
+        header: Option<String> = optional(parsed(ValueSchema::TEXT, read_header_name));
+    }
+
+    struct GroupKeys<'n> {
+        /// The groups whose members have this role.
+        viewer: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+        /// The groups whose members have this role.
+        operator: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+        /// The groups whose members have this role.
+        approver: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+    }
+
+    struct UserKeys<'n> {
+        /// The users who have this role.
+        viewer: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+        /// The users who have this role.
+        operator: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+        /// The users who have this role.
+        approver: Option<Vec<&'n Node>> = optional(List(Unread(TEXT)));
+    }
+}
+
+pub(super) fn read(
     node: &Node,
     folder: &BaseDir<'_>,
     config: &mut Config,
     sink: &mut DiagnosticSink<'_>,
 ) {
-    let Some(mut fields) = MapReader::of(node, sink) else { return };
-    let section = fields.get("proxy");
-    let listed =
-        if section.is_some() { fields.get("tokens") } else { fields.require("tokens", sink) };
-    fields.finish(sink);
-    config.tokens = listed.map_or_default(|node| read_tokens(node, folder, sink));
-    config.proxy = section.and_then(|node| read_proxy(node, folder, sink));
+    let Some(keys) = ApiKeys::read(node, folder, sink) else { return };
+    if node.get("proxy").is_none() {
+        require(node, "tokens", sink);
+    }
+    config.tokens = read_tokens(&keys.tokens.unwrap_or_default(), folder, sink);
+    config.proxy = keys.proxy;
 }
 
 /// Returns the URL as browsers write it in the `Origin` header.
-pub(in crate::config) fn read_external_url(
-    node: &Node,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<String> {
+pub(super) fn read_external_url(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
     let parsed = reqwest::Url::parse(&read_url(node, false, sink)?).ok()?;
     if parsed.path() != "/" || parsed.fragment().is_some() {
         let help = "give quorate its own host name or port, such as https://quorate.example.net";
@@ -54,26 +111,20 @@ fn read_proxy(
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ProxyConfig> {
-    let mut fields = MapReader::of(node, sink)?;
-    let auth = fields.require("auth", sink);
-    let [user_header, groups_header] =
-        [("user_header", USER_HEADER), ("groups_header", GROUPS_HEADER)].map(|(key, default)| {
-            fields
-                .get(key)
-                .and_then(|node| read_header_name(node, sink))
-                .unwrap_or(default)
-                .to_owned()
-        });
-    let separator =
-        fields.get("groups_separator").and_then(|node| read_keyword(node, &GROUP_SEPARATORS, sink));
+    let ProxyKeys { auth, user_header, groups_header, groups_separator, roles, users } =
+        ProxyKeys::read(node, folder, sink)?;
+    if node.get("users").is_none() {
+        require(node, "roles", sink);
+    }
     let is_authentik = groups_header.to_ascii_lowercase().starts_with("x-authentik-");
     let usual = if is_authentik { '|' } else { ',' };
-    let groups_separator = separator.and_then(|word| word.chars().next()).unwrap_or(usual);
-    let users = fields.get("users");
-    let groups = if users.is_some() { fields.get("roles") } else { fields.require("roles", sink) };
-    fields.finish(sink);
-    let roles = groups.and_then(|node| read_role_grants(node, Some(groups_separator), sink));
-    let users = users.and_then(|node| read_role_grants(node, None, sink));
+    let groups_separator = groups_separator.and_then(|word| word.chars().next()).unwrap_or(usual);
+    let roles = read_role_grants(
+        [roles.viewer, roles.operator, roles.approver],
+        Some(groups_separator),
+        sink,
+    );
+    let users = read_role_grants([users.viewer, users.operator, users.approver], None, sink);
     let (secret_file, secret_header) =
         read_proxy_auth(auth?, [&user_header, &groups_header], folder, sink)?;
     Some(ProxyConfig {
@@ -82,8 +133,8 @@ fn read_proxy(
         user_header,
         groups_header,
         groups_separator,
-        roles: roles.unwrap_or_default(),
-        users: users.unwrap_or_default(),
+        roles,
+        users,
     })
 }
 
@@ -95,41 +146,37 @@ fn read_proxy_auth(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Option<PathBuf>, Option<String>)> {
     if auth.as_str().is_some() {
-        return read_keyword(auth, &["mtls"], sink).map(|_| (None, None));
+        return read_keyword(auth, MTLS, sink).map(|_| (None, None));
     }
-    let mut fields = MapReader::of(auth, sink)?;
-    let (file, node) = (fields.require("secret_file", sink), fields.get("header"));
-    fields.finish(sink);
-    let name = node.and_then(|node| read_header_name(node, sink));
-    if let Some((node, name)) = node.zip(name)
+    let ProxySecretKeys { secret_file, header } = ProxySecretKeys::read(auth, folder, sink)?;
+    if let Some((node, name)) = auth.get("header").zip(header.as_ref())
         && identity_headers.iter().any(|other| other.eq_ignore_ascii_case(name))
     {
         let message =
             "the secret needs a header of its own, because users can see their name and groups";
         sink.add(&codes::NOT_UNIQUE, &node.span, message);
     }
-    Some((Some(folder.read_file_path(file?, sink)?), name.map(str::to_owned)))
+    Some((Some(secret_file?), header))
 }
 
-fn read_header_name<'n>(node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Option<&'n str> {
+fn read_header_name(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
     let name = text(node, sink)?;
     if name.parse::<reqwest::header::HeaderName>().is_err() {
         sink.add(&codes::BAD_NAME, &node.span, format!("{name:?} is not an HTTP header name"));
     }
-    Some(name)
+    Some(name.to_owned())
 }
 
-/// Reads a map from roles to names, and returns (name, role) pairs. The names are groups if `separator`, the proxy's
+/// Reads the names of each role, and returns (name, role) pairs. The names are groups if `separator`, the proxy's
 /// delimiter between groups, is given, and users otherwise.
 fn read_role_grants(
-    node: &Node,
+    names: [Option<Vec<&Node>>; Role::ALL.len()],
     separator: Option<char>,
     sink: &mut DiagnosticSink<'_>,
-) -> Option<Vec<(String, Role)>> {
-    let mut fields = MapReader::of(node, sink)?;
+) -> Vec<(String, Role)> {
     let mut grants = Vec::new();
-    for role in Role::ALL {
-        for item in fields.get(role.label()).and_then(|node| list(node, sink)).unwrap_or_default() {
+    for (role, items) in Role::ALL.into_iter().zip(names) {
+        for item in items.unwrap_or_default() {
             let Some(name) = text(item, sink) else { continue };
             if name.is_empty() {
                 sink.add(&codes::BAD_NAME, &item.span, "a name cannot be empty");
@@ -143,31 +190,20 @@ fn read_role_grants(
             grants.push((name.to_owned(), role));
         }
     }
-    fields.finish(sink);
-    Some(grants)
+    grants
 }
 
-fn read_tokens(node: &Node, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Vec<Token> {
-    let items = list(node, sink);
+fn read_tokens(items: &[&Node], folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Vec<Token> {
     let mut tokens: Vec<Token> = Vec::new();
-    for item in items.unwrap_or_default() {
-        let Some(mut fields) = MapReader::of(item, sink) else { continue };
-        let name = fields.require("name", sink);
-        let words = Role::ALL.map(Role::label);
-        let role = fields.require("role", sink).and_then(|node| read_keyword(node, &words, sink));
-        let file = fields.require("file", sink).and_then(|node| folder.read_file_path(node, sink));
-        fields.finish(sink);
-        let Some(name) = name.and_then(|node| text(node, sink).map(|name| (name, node))) else {
+    for item in items {
+        let Some(TokenKeys { name, role, file }) = TokenKeys::read(item, folder, sink) else {
             continue;
         };
-        field::check_name(name.0, &name.1.span, sink);
-        if tokens.iter().any(|token| token.name == name.0) {
-            let message = format!("token `{}` is already defined", name.0);
-            sink.add(&codes::NOT_UNIQUE, &name.1.span, message);
+        let Some((name, node)) = name.zip(item.get("name")) else { continue };
+        if tokens.iter().any(|token| token.name == name) {
+            sink.add(&codes::NOT_UNIQUE, &node.span, format!("token `{name}` is already defined"));
         }
-        if let (Some(role), Some(file)) = (role.and_then(Role::parse), file) {
-            tokens.push(Token { name: name.0.to_owned(), role, file });
-        }
+        tokens.extend(role.zip(file).map(|(role, file)| Token { name, role, file }));
     }
     tokens
 }

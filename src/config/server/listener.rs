@@ -1,124 +1,183 @@
-//! Reads `tls` and `webhook.auth`.
+//! Reads `tls` and `webhook`.
 
 use std::path::PathBuf;
 
 use rustls::pki_types::ServerName;
 
 use crate::config::{
-    Config, WebhookAuth,
-    values::field::{BaseDir, read_sole_key},
+    Config, Webhook, WebhookAuth,
+    keys::{
+        Keys as _,
+        forms::{FILE, Form as _},
+        keys,
+    },
+    values::field::BaseDir,
 };
 use quorate_domain::rules::{
     codes,
+    form::{ValueSchema, format_size},
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, first_line_span, list, read_keyword, text},
+        read::{DiagnosticSink, first_line_span, read_keyword, text},
     },
 };
 use quorate_http::server::{self_signed::SelfSigned, tls::Files};
 
-pub(in crate::config) fn read_tls(
+const AUTH_KEYWORDS: &[&str] = &["none", "mtls"];
+
+/// The default of `webhook.bodies_max`. It fits six bodies of the default maximum size, or thousands of typical ones.
+const TOTAL_BODY_BYTES: u64 = 64 << 20;
+
+keys! {
+    pub(super) struct TlsKeys {
+        /// The server's certificate, with its chain.
+        cert_file: Option<PathBuf> = required(FILE);
+        /// The private key of the server's certificate.
+        key_file: Option<PathBuf> = required(FILE);
+        /// The CA certificates that verify client certificates for `webhook.auth: mtls` or `api.proxy.auth: mtls`.
+        client_ca_file: Option<PathBuf> = optional(FILE);
+    }
+
+    pub(super) struct SelfSignedChoice {
+        /// The server issues and renews its own certificate. The port also serves plain HTTP, in which operators are
+        /// admitted only from loopback or through the proxy at `external_url`.
+        self_signed: Option<SelfSignedKeys> = alternative(nested());
+    }
+
+    pub(super) struct SelfSignedKeys {
+        /// The folder for the certificate and its CA. Clients trust `ca.crt` in it.
+        dir: Option<PathBuf> = required(PATH);
+        /// The server's DNS names and IP addresses, besides those of loopback. `QUORATE_TLS_NAME` adds one.
+        names: Option<Vec<String>> = optional(List(parsed(ValueSchema::TEXT, read_server_name)));
+    }
+
+    pub(in crate::config) struct WebhookKeys<'n> {
+        /// How alert senders authenticate. Required on a non-loopback address.
+        auth: Option<&'n Node> = optional(Unread(Either(AUTH_KEYWORDS, WebhookSecretKeys::schema)));
+        /// The maximum size of a request body.
+        max_body: u64 = or(Size((1 << 10)..=(256 << 20)), "10MiB");
+        /// The maximum total size of all request bodies in flight. Above it, the webhook returns 503. Must be at least
+        /// `max_body`; the default is raised to `max_body` if necessary.
+        bodies_max: Option<u64> =
+            optional(Size((1 << 10)..=(4 << 30))).documented_default(format_size(TOTAL_BODY_BYTES));
+    }
+
+    struct WebhookSecretKeys<'n> {
+        /// The file that contains the bearer token. During rotation, put the old and new tokens on separate lines.
+        bearer_file: Option<&'n Node> = alternative(Unread(FILE));
+        /// HTTP basic authentication.
+        basic: Option<&'n Node> = alternative(Unread(BasicAuthKeys::schema));
+        /// An HMAC signature of the timestamp and request body, in Grafana's format.
+        hmac: Option<&'n Node> = alternative(Unread(HmacKeys::schema));
+    }
+
+    pub(in crate::config) struct BasicAuthKeys {
+        /// The username.
+        username: Option<String> = required(TEXT);
+        /// The file that contains the password.
+        password_file: Option<PathBuf> = required(FILE);
+    }
+
+    struct HmacKeys {
+        /// The file that contains the shared secret.
+        secret_file: Option<PathBuf> = required(FILE);
+    }
+}
+
+pub(super) fn read_tls(
     node: &Node,
     folder: &BaseDir<'_>,
     config: &mut Config,
     sink: &mut DiagnosticSink<'_>,
 ) {
     if node.get("self_signed").is_some() {
-        let section = read_sole_key(node, "self_signed", sink);
-        config.self_signed = section.and_then(|node| read_self_signed(node, folder, sink));
+        let keys = SelfSignedChoice::read(node, folder, sink).and_then(|it| it.self_signed);
+        config.self_signed = keys
+            .and_then(|it| Some(SelfSigned { dir: it.dir?, names: it.names.unwrap_or_default() }));
         config.tls = config.self_signed.as_ref().map(SelfSigned::files);
     } else {
-        config.tls = read_tls_files(node, folder, sink);
+        config.tls = TlsKeys::read(node, folder, sink).and_then(|it| {
+            Some(Files { cert: it.cert_file?, key: it.key_file?, client_ca: it.client_ca_file })
+        });
     }
 }
 
-fn read_self_signed(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<SelfSigned> {
-    let mut fields = MapReader::of(node, sink)?;
-    let dir = fields.require("dir", sink).and_then(|node| folder.read_path(node, sink));
-    let items = fields.get("names").and_then(|node| list(node, sink)).unwrap_or_default();
-    fields.finish(sink);
-    let mut names = Vec::new();
-    for item in items {
-        let Some(name) = text(item, sink) else { continue };
-        if ServerName::try_from(name).is_err() {
-            let message = format!("{name:?} is neither a DNS name nor an IP address");
-            sink.add_help(&codes::BAD_NAME, &item.span, message, "omit the scheme and the port");
-        }
-        names.push(name.to_owned());
+fn read_server_name(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
+    let name = text(node, sink)?;
+    if ServerName::try_from(name).is_err() {
+        let message = format!("{name:?} is neither a DNS name nor an IP address");
+        sink.add_help(&codes::BAD_NAME, &node.span, message, "omit the scheme and the port");
     }
-    Some(SelfSigned { dir: dir?, names })
+    Some(name.to_owned())
 }
 
-fn read_tls_files(
-    node: &Node,
+impl WebhookKeys<'_> {
+    /// The limits for one body and for all bodies in flight.
+    pub(super) fn body_limits(&self) -> (u64, u64) {
+        (self.max_body, self.bodies_max.unwrap_or(TOTAL_BODY_BYTES.max(self.max_body)))
+    }
+}
+
+/// Checks the limits, and reads `auth` into `webhook`. Returns whether `auth` is set, even to `none`.
+pub(super) fn read_webhook(
+    keys: &WebhookKeys<'_>,
+    root: &Node,
     folder: &BaseDir<'_>,
+    webhook: &mut Webhook,
     sink: &mut DiagnosticSink<'_>,
-) -> Option<Files> {
-    let mut fields = MapReader::of(node, sink)?;
-    let [cert, key] = ["cert_file", "key_file"]
-        .map(|name| fields.require(name, sink).and_then(|node| folder.read_file_path(node, sink)));
-    let client_ca = fields.get("client_ca_file").and_then(|node| folder.read_file_path(node, sink));
-    fields.finish(sink);
-    Some(Files { cert: cert?, key: key?, client_ca })
+) -> bool {
+    if let Some(node) = root.get("webhook").and_then(|section| section.get("bodies_max"))
+        && webhook.bodies_max < webhook.max_body
+    {
+        let message = "`bodies_max` is less than `max_body`: the largest body would never fit";
+        sink.add(&codes::OUT_OF_RANGE, &node.span, message);
+    }
+    let auth = keys.auth.and_then(|node| read_webhook_auth(node, folder, sink));
+    // An `auth` map counts as set even if it is invalid, so that it is not also reported as missing. An unknown keyword
+    // does not count as set.
+    let is_set = auth.is_some() || keys.auth.is_some_and(|node| node.as_str().is_none());
+    webhook.auth = auth.unwrap_or(WebhookAuth::None);
+    is_set
 }
 
-/// Reads `webhook.auth`. Returns `None` if it is invalid.
-pub(in crate::config) fn read_webhook_auth(
+fn read_webhook_auth(
     node: &Node,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<WebhookAuth> {
     if node.as_str().is_some() {
-        let is_none = read_keyword(node, &["none", "mtls"], sink)? == "none";
+        let is_none = read_keyword(node, AUTH_KEYWORDS, sink)? == "none";
         return Some(if is_none { WebhookAuth::None } else { WebhookAuth::Mtls });
     }
-    let (mut fields, errors) = (MapReader::of(node, sink)?, sink.error_count());
-    let ways = ["bearer_file", "basic", "hmac"].map(|name| fields.get(name));
-    fields.finish(sink);
-    match ways {
-        [Some(file), None, None] => folder.read_file_path(file, sink).map(WebhookAuth::Bearer),
-        [None, Some(node), None] => {
-            read_basic_auth(node, folder, sink).map(|(user, file)| WebhookAuth::Basic(user, file))
+    let errors = sink.error_count();
+    let keys = WebhookSecretKeys::read(node, folder, sink)?;
+    match (keys.bearer_file, keys.basic, keys.hmac) {
+        (Some(file), None, None) => FILE.read(file, folder, sink).map(WebhookAuth::Bearer),
+        (None, Some(node), None) => {
+            let keys = BasicAuthKeys::read(node, folder, sink)?;
+            Some(WebhookAuth::Basic(keys.username?, keys.password_file?))
         }
-        [None, None, Some(node)] => folder
-            .read_file_path(read_sole_key(node, "secret_file", sink)?, sink)
-            .map(WebhookAuth::Hmac),
+        (None, None, Some(node)) => {
+            HmacKeys::read(node, folder, sink)?.secret_file.map(WebhookAuth::Hmac)
+        }
         _ if sink.error_count() > errors => None,
         _ => {
             let message = "expected exactly one of `bearer_file`, `basic` and `hmac`";
-            let help = "or write `auth: mtls`, or `auth: none`";
+            let span = first_line_span(sink.text(), &node.span);
             sink.add_help(
                 &codes::MISSING_KEY,
-                &first_line_span(sink.text(), &node.span),
+                &span,
                 message,
-                help,
+                "or write `auth: mtls`, or `auth: none`",
             );
             None
         }
     }
 }
 
-/// Reads a `basic` section: the username and the password file.
-pub(in crate::config) fn read_basic_auth(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<(String, PathBuf)> {
-    let mut fields = MapReader::of(node, sink)?;
-    let user = fields.require("username", sink).and_then(|node| text(node, sink));
-    let file =
-        fields.require("password_file", sink).and_then(|node| folder.read_file_path(node, sink));
-    fields.finish(sink);
-    Some((user?.to_owned(), file?))
-}
-
 /// Checks that `auth: mtls` and `tls.client_ca_file` are set together, and that the webhook and the proxy do not both
 /// use `mtls`.
-pub(in crate::config) fn check_mtls(root: &Node, sink: &mut DiagnosticSink<'_>) {
+pub(super) fn check_mtls(root: &Node, sink: &mut DiagnosticSink<'_>) {
     let authority = root.get("tls").and_then(|tls| tls.get("client_ca_file"));
     let auth = root.get("webhook").and_then(|webhook| webhook.get("auth"));
     let proxy = root.get("api").and_then(|api| api.get("proxy")?.get("auth"));

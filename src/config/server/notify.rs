@@ -1,56 +1,56 @@
 //! Reads the notification channels in `notify`.
 
-use crate::config::{
-    Config,
-    values::field::{BaseDir, read_sole_key, read_url},
-};
+use std::path::PathBuf;
+
+use super::slack::{self, SlackKeys};
+use crate::config::keys::keys;
 use quorate_domain::rules::{
     codes,
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, boolean, read_keyword, text},
+        read::{DiagnosticSink, text},
     },
 };
-use quorate_targets::monitoring::notify::Channel;
+use quorate_targets::monitoring::{notify::Channel, slack::SlackSettings};
 
-pub(in crate::config) const PAGER_DUTY_URL: &str = "https://events.pagerduty.com";
+keys! {
+    pub(in crate::config) struct NotifyKeys {
+        /// With `outage`, each outage is one page, whose severity follows its impact. With `event`, each request,
+        /// failure or other event is a notification of its own.
+        group_by: &'static str = or(["event", "outage"].as_slice(), "event");
+        /// Sends notifications to each cluster's Alertmanager as the alert `QuorateNotice`.
+        alertmanager: bool = or(BOOL, false);
+        /// Sends notifications to a Slack-compatible webhook.
+        webhook: Option<ChatWebhookKeys> = optional(nested());
+        /// Sends notifications to the PagerDuty Events API v2.
+        pagerduty: Option<PagerDutyKeys> = optional(nested());
+        /// Posts each outage to Slack, with buttons to approve or deny its requests.
+        slack: Option<SlackSettings> = optional(parsed_in(SlackKeys::schema, slack::read));
+    }
 
-/// The values of `group_by`. The first is the default.
-pub(in crate::config) const GROUPINGS: [&str; 2] = ["event", "outage"];
+    pub(in crate::config) struct ChatWebhookKeys {
+        /// The file that contains the webhook URL, which is a secret.
+        url_file: Option<PathBuf> = required(FILE);
+    }
 
-pub(in crate::config) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    config: &mut Config,
-    sink: &mut DiagnosticSink<'_>,
-) {
-    let Some(mut fields) = MapReader::of(node, sink) else { return };
-    let grouping = fields.get("group_by").and_then(|node| read_keyword(node, &GROUPINGS, sink));
-    config.pages_by_outage = grouping == Some("outage");
-    config.slack = fields.get("slack").and_then(|node| super::slack::read(node, folder, sink));
-    let alertmanager = fields.get("alertmanager").and_then(|node| boolean(node, sink));
-    let webhook = fields
-        .get("webhook")
-        .and_then(|node| folder.read_file_path(read_sole_key(node, "url_file", sink)?, sink));
-    let pager = fields.get("pagerduty").and_then(|node| read_pager_duty(node, folder, sink));
-    fields.finish(sink);
-    let alertmanager = (alertmanager == Some(true)).then_some(Channel::Alertmanager);
-    config.notify =
-        [alertmanager, webhook.map(Channel::Webhook), pager].into_iter().flatten().collect();
+    pub(in crate::config) struct PagerDutyKeys {
+        /// The file that contains the routing key.
+        routing_key_file: Option<PathBuf> = required(FILE);
+        /// The base URL of the Events API. Set it to use another service region.
+        url: String = or(URL, "https://events.pagerduty.com");
+    }
 }
 
-fn read_pager_duty(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Channel> {
-    let mut fields = MapReader::of(node, sink)?;
-    let key_file =
-        fields.require("routing_key_file", sink).and_then(|node| folder.read_file_path(node, sink));
-    let base = fields.get("url").and_then(|node| read_url(node, false, sink));
-    fields.finish(sink);
-    let url = format!("{}/v2/enqueue", base.as_deref().unwrap_or(PAGER_DUTY_URL));
-    Some(Channel::PagerDuty { url, key_file: key_file? })
+impl NotifyKeys {
+    pub(super) fn channels(&self) -> Vec<Channel> {
+        let webhook = self.webhook.as_ref().and_then(|it| it.url_file.clone());
+        let pager = self.pagerduty.as_ref().and_then(|it| {
+            let url = format!("{}/v2/enqueue", it.url);
+            Some(Channel::PagerDuty { url, key_file: it.routing_key_file.clone()? })
+        });
+        let alertmanager = self.alertmanager.then_some(Channel::Alertmanager);
+        [alertmanager, webhook.map(Channel::Webhook), pager].into_iter().flatten().collect()
+    }
 }
 
 pub(in crate::config) fn read_runbook_url(

@@ -3,20 +3,23 @@
 use std::{
     fmt,
     net::{IpAddr, SocketAddr},
+    path::PathBuf,
     sync::Arc,
 };
 
 use crate::config::{
     Config, RetainedConfig,
+    keys::{Keys as _, keys},
     values::field::{BaseDir, host_of},
 };
 use quorate_domain::{
     inventory::{Cluster, Transport},
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, first_line_span, read_keyword, text},
+            read::{DiagnosticSink, first_line_span, text},
         },
     },
 };
@@ -60,43 +63,53 @@ impl Postgres {
     }
 }
 
-pub(in crate::config) fn read(
+keys! {
+    pub(super) struct PostgresKeys {
+        /// `postgres://USER@HOST[:PORT][,HOST[:PORT]]/DATABASE`. The writable host is used. The certificate and its
+        /// host name are verified. `?sslmode=verify-ca` skips the name, and `?sslmode=disable` turns TLS off.
+        url: Option<Url> =
+            required(parsed(ValueSchema::Text("a PostgreSQL URL", Some("^postgres(ql)?://")), read_url));
+        /// The file that contains the password.
+        password_file: Option<PathBuf> = optional(FILE);
+        /// The CA certificates that verify the server, or the server's own certificate. Default: the system's CAs.
+        ca_file: Option<PathBuf> = optional(FILE);
+        /// The SQL schema for quorate's tables.
+        schema: String = or(TEXT, "quorate");
+        /// `synchronous` requires a synchronous standby. Use `single` for one server without failover, and `external`
+        /// for replicated storage.
+        durability: Durability = or(OneOf(&Durability::ALL, Durability::as_str), Durability::default().as_str());
+        /// `HOST` or `HOST:PORT` at which other replicas reach this one. `QUORATE_ADVERTISE` overrides it. Default: the
+        /// `listen` address, or the host name if that is a wildcard.
+        advertise: Option<String> = optional(parsed(TEXT, read_advertised_host));
+    }
+}
+
+pub(super) fn read(
     node: &Node,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Postgres> {
-    let mut fields = MapReader::of(node, sink)?;
-    let url = fields.require("url", sink).and_then(|node| {
-        let url = text(node, sink)?.parse::<Url>();
-        url.map_err(|error| sink.add(&codes::BAD_URL, &node.span, error.to_string())).ok()
-    });
-    let password_file =
-        fields.get("password_file").and_then(|node| folder.read_file_path(node, sink));
-    let ca_file = fields.get("ca_file").and_then(|node| folder.read_file_path(node, sink));
-    let schema = fields.get("schema").and_then(|node| text(node, sink));
-    let mode = fields
-        .get("durability")
-        .and_then(|node| read_keyword(node, &Durability::ALL.map(Durability::as_str), sink));
-    let durability =
-        Durability::ALL.into_iter().find(|one| Some(one.as_str()) == mode).unwrap_or_default();
-    let advertise = fields.get("advertise").and_then(|node| {
-        let host = text(node, sink)?;
-        if Postgres::with_default_port(host, 0).is_none() {
-            sink.add(
-                &codes::BAD_URL,
-                &node.span,
-                "`advertise` must be this replica's HOST or HOST:PORT",
-            );
-        }
-        Some(host.to_owned())
-    });
-    fields.finish(sink);
-    let mut options = Options { password_file, ca_file, durability, ..Options::new(url?) };
-    options.schema = schema.map_or(options.schema, str::to_owned);
+    let PostgresKeys { url, password_file, ca_file, schema, durability, advertise } =
+        PostgresKeys::read(node, folder, sink)?;
+    let options = Options { password_file, ca_file, schema, durability, ..Options::new(url?) };
     if let Err(error) = options.validate() {
         sink.add(&codes::REPLICAS, &first_line_span(sink.text(), &node.span), error.to_string());
     }
     Some(Postgres { options, advertise, retained: None })
+}
+
+fn read_url(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Url> {
+    let url = text(node, sink)?.parse::<Url>();
+    url.map_err(|error| sink.add(&codes::BAD_URL, &node.span, error.to_string())).ok()
+}
+
+fn read_advertised_host(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
+    let host = text(node, sink)?;
+    if Postgres::with_default_port(host, 0).is_none() {
+        let message = "`advertise` must be this replica's HOST or HOST:PORT";
+        sink.add(&codes::BAD_URL, &node.span, message);
+    }
+    Some(host.to_owned())
 }
 
 pub(in crate::config) fn check(root: &Node, config: &Config, sink: &mut DiagnosticSink<'_>) {

@@ -1,55 +1,72 @@
 //! Reads `notify.slack`.
 
-use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-use crate::config::values::field::{BaseDir, read_url};
+use crate::config::{
+    keys::{
+        Keys as _,
+        forms::{Parsed, parsed},
+        keys,
+    },
+    values::field::BaseDir,
+};
 use quorate_domain::rules::{
     codes,
+    form::ValueSchema,
     response::Role,
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, list, text},
+        read::{DiagnosticSink, text},
     },
 };
 use quorate_targets::monitoring::slack::{SLACK_API_URL, SlackSettings};
 
-pub(in crate::config) fn read(
+const USER_ID: Parsed<String> =
+    parsed(ValueSchema::TEXT, |node, sink| read_id(node, ("user", "UW"), sink));
+
+keys! {
+    pub(super) struct SlackKeys {
+        /// The file that contains the app-level token, which begins with `xapp-`.
+        app_token_file: Option<PathBuf> = required(FILE);
+        /// The file that contains the bot token, which begins with `xoxb-`.
+        bot_token_file: Option<PathBuf> = required(FILE);
+        /// The workspace's ID. Users of other workspaces have no role.
+        workspace: Option<String> = required(parsed(TEXT, |node, sink| read_id(node, ("workspace", "T"), sink)));
+        /// The ID of the channel that gets the messages.
+        channel: Option<String> = required(parsed(TEXT, |node, sink| read_id(node, ("channel", "CG"), sink)));
+        /// Who may use the buttons.
+        users: SlackUserKeys = section();
+        /// The base URL of Slack's Web API.
+        url: String = or(URL, SLACK_API_URL);
+    }
+
+    pub(super) struct SlackUserKeys {
+        /// The IDs of the users with the role `operator`.
+        operator: Option<Vec<String>> = optional(List(USER_ID));
+        /// The IDs of the users with the role `approver`.
+        approver: Option<Vec<String>> = optional(List(USER_ID));
+    }
+}
+
+pub(super) fn read(
     node: &Node,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<SlackSettings> {
-    let mut fields = MapReader::of(node, sink)?;
-    let [app_token_file, bot_token_file] = ["app_token_file", "bot_token_file"]
-        .map(|key| folder.read_file_path(fields.require(key, sink)?, sink));
-    let workspace =
-        fields.require("workspace", sink).and_then(|node| read_id(node, ("workspace", "T"), sink));
-    let channel =
-        fields.require("channel", sink).and_then(|node| read_id(node, ("channel", "CG"), sink));
-    let users = fields.get("users").map_or_default(|node| read_users(node, sink));
-    let url = fields.get("url").and_then(|node| read_url(node, false, sink));
-    fields.finish(sink);
+    let keys = SlackKeys::read(node, folder, sink)?;
+    let with_role =
+        |ids: Option<Vec<String>>, role| ids.into_iter().flatten().map(move |id| (id, role));
+    // A user who is listed twice has the higher role.
+    let users = with_role(keys.users.operator, Role::Operator)
+        .chain(with_role(keys.users.approver, Role::Approver));
     Some(SlackSettings {
-        url: url.unwrap_or_else(|| SLACK_API_URL.to_owned()),
-        app_token_file: app_token_file?,
-        bot_token_file: bot_token_file?,
-        workspace: workspace?,
-        channel: channel?,
-        users,
+        url: keys.url,
+        app_token_file: keys.app_token_file?,
+        bot_token_file: keys.bot_token_file?,
+        workspace: keys.workspace?,
+        channel: keys.channel?,
+        users: users.collect(),
     })
-}
-
-/// The role of each user. One who is listed twice has the higher role.
-fn read_users(node: &Node, sink: &mut DiagnosticSink<'_>) -> BTreeMap<String, Role> {
-    let mut users = BTreeMap::new();
-    let Some(mut fields) = MapReader::of(node, sink) else { return users };
-    for role in [Role::Operator, Role::Approver] {
-        let items = fields.get(role.label()).and_then(|node| list(node, sink)).unwrap_or_default();
-        users.extend(
-            items.iter().filter_map(|item| Some((read_id(item, ("user", "UW"), sink)?, role))),
-        );
-    }
-    fields.finish(sink);
-    users
 }
 
 /// Reads an ID that begins with one of `initials`. Names are refused, because users can change them.

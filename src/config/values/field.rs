@@ -13,7 +13,7 @@ use quorate_domain::{
         secrets::may_be_inline_secret,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, text},
+            read::{DiagnosticSink, text},
         },
     },
 };
@@ -250,18 +250,6 @@ pub(in crate::config) fn check_name(
         sink.add_help(&codes::BAD_NAME, span, message, help);
     }
     fits
-}
-
-/// Returns the value of `key` in a map that must have only that key.
-pub(in crate::config) fn read_sole_key<'n>(
-    node: &'n Node,
-    key: &'static str,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<&'n Node> {
-    let mut fields = MapReader::of(node, sink)?;
-    let found = fields.require(key, sink);
-    fields.finish(sink);
-    found
 }
 
 /// Accepts a command only if its program is an absolute path.

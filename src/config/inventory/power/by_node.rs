@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::Placeholders;
-use crate::config::values::field::BaseDir;
+use super::{Placeholders, PowerKeys};
+use crate::config::{
+    keys::{Keys as _, keys},
+    values::field::BaseDir,
+};
 use quorate_domain::{
     inventory::power::{INSTANCE_PLACEHOLDER, Power},
     node::discovered::NAME_PLACEHOLDER,
     rules::{
         codes,
+        form::{KeyRequirement, ValueSchema},
         yaml::{
             Node, YamlValue,
             read::{DiagnosticSink, MapReader, first_line_span},
@@ -16,7 +20,29 @@ use quorate_domain::{
     },
 };
 
-pub(super) const NODES_KEY: &str = "nodes";
+const NODES_KEY: &str = "nodes";
+
+keys! {
+    pub(super) struct TemplateKeys<'n> {
+        shared: PowerKeys<'n> = flatten();
+        /// The driver's settings that differ for a node, by its name, such as `n7: {url: "https://10.0.9.7"}`. Each
+        /// node needs a complete driver, but the shared settings may be partial.
+        _nodes: Option<&'n Node> = optional(Unread(|| ValueSchema::map(ValueSchema::Anything)));
+    }
+}
+
+/// The template's schema. Each node may supply what its Redfish settings lack.
+pub(in crate::config) fn schema() -> ValueSchema {
+    let mut keys = TemplateKeys::describe();
+    for key in keys.iter_mut().filter(|key| key.name == "redfish") {
+        if let ValueSchema::Keys(settings) = &mut key.form {
+            for setting in settings {
+                setting.need = KeyRequirement::Optional;
+            }
+        }
+    }
+    ValueSchema::Keys(keys)
+}
 
 /// Returns the template, and the power control of each node under `nodes`.
 pub(in crate::config::inventory) fn read(

@@ -3,11 +3,15 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use super::{Placeholders, read_value};
-use crate::config::values::field::BaseDir;
+use crate::config::{
+    keys::{Keys as _, forms::Described, keys},
+    values::field::BaseDir,
+};
 use quorate_domain::{
     inventory::power::FenceAgent,
     rules::{
         codes,
+        form::ValueSchema,
         yaml::{
             Key, Node, ScalarValue, YamlValue,
             read::{DiagnosticSink, MapReader},
@@ -44,18 +48,33 @@ const SECRET_ENDINGS: [&str; 9] = [
     "token",
 ];
 
+keys! {
+    pub(super) struct FenceAgentKeys<'n> {
+        /// The fence agent on quorate's machine, such as `/usr/sbin/fence_ipmilan`.
+        program: Option<PathBuf> = required(parsed(ValueSchema::Text("an absolute path", Some("^/")), read_program));
+        /// The agent's options, such as `ip`, `username` and `plug`, or as long flags such as `--ip`. `true` and a
+        /// flag's empty value are passed as `1`, and `false` omits the option. `action`, `missing_as_off` and secrets
+        /// are not allowed.
+        options: Option<&'n Node> = optional(Unread(|| by_option(&Either(TEXT, Either(INTEGER, BOOL)))));
+        /// The options whose values are read from files, such as `password`.
+        secret_files: Option<&'n Node> = optional(Unread(|| by_option(&FILE)));
+    }
+}
+
+fn by_option(value: &impl Described) -> ValueSchema {
+    ValueSchema::Map(Some("^[A-Za-z0-9_-]+$"), Box::new(value.schema()))
+}
+
 pub(super) fn read(
     node: &Node,
     placeholders: Placeholders,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<FenceAgent> {
-    let (mut fields, errors) = (MapReader::of(node, sink)?, sink.error_count());
-    let program_at = fields.require("program", sink);
-    let program = program_at.and_then(|node| read_program(node, sink));
+    let errors = sink.error_count();
+    let keys = FenceAgentKeys::read(node, folder, sink)?;
     let [written, secrets] =
-        ["options", "secret_files"].map(|key| read_option_entries(fields.get(key), sink));
-    fields.finish(sink);
+        [keys.options, keys.secret_files].map(|node| read_option_entries(node, sink));
 
     let mut options = BTreeMap::new();
     for &(key, node) in &written {
@@ -77,9 +96,9 @@ pub(super) fn read(
         let path = read_secret_path(node, folder, sink);
         secret_files.extend(path.map(|path| (stdin_name(&key.name), path)));
     }
-    let agent = FenceAgent { program: program?, options, secret_files };
+    let agent = FenceAgent { program: keys.program?, options, secret_files };
     if agent.name() == "fence_redfish" && sink.error_count() == errors {
-        check_redfish_options(&agent, program_at?, &written, sink);
+        check_redfish_options(&agent, node.get("program")?, &written, sink);
     }
     Some(agent)
 }

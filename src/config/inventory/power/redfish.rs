@@ -1,21 +1,39 @@
 //! Reads `power.redfish`.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::PathBuf};
 
 use reqwest::Url;
 
 use super::{Placeholders, fill_placeholders, read_value};
-use crate::config::values::field::{BaseDir, host_of};
+use crate::config::{
+    keys::{Keys as _, keys},
+    values::field::{BaseDir, host_of},
+};
 use quorate_domain::{
     inventory::power::Redfish,
     rules::{
         codes,
-        yaml::{
-            Node,
-            read::{DiagnosticSink, MapReader, boolean},
-        },
+        yaml::{Node, read::DiagnosticSink},
     },
 };
+
+keys! {
+    pub(super) struct RedfishKeys<'n> {
+        /// The controller's scheme, host and port, such as `https://bmc-n1`.
+        url: Option<&'n Node> = required(Unread(URL));
+        /// The last part of the system's path, such as `1` for `/redfish/v1/Systems/1`. Required if the controller has
+        /// several systems.
+        system: Option<&'n Node> = optional(Unread(Either(TEXT, INTEGER)));
+        /// The username.
+        username: Option<String> = required(parsed(TEXT, |node, sink| read_value(node, Placeholders::Refused, sink)));
+        /// The file that contains the password.
+        password_file: Option<PathBuf> = required(FILE);
+        /// The CA certificates that verify the controller. Defaults to the system's CAs.
+        ca_file: Option<PathBuf> = optional(FILE);
+        /// Accepts any certificate. Cannot be combined with `ca_file`.
+        insecure_skip_verify: bool = or(BOOL, false);
+    }
+}
 
 pub(super) fn read(
     node: &Node,
@@ -23,17 +41,11 @@ pub(super) fn read(
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Redfish> {
-    let mut fields = MapReader::of(node, sink)?;
-    let url = fields.require("url", sink).and_then(|node| read_url(node, placeholders, sink));
-    let system = fields.get("system").and_then(|node| read_system(node, placeholders, sink));
-    let username = fields
-        .require("username", sink)
-        .and_then(|node| read_value(node, Placeholders::Refused, sink));
-    let password_file =
-        fields.require("password_file", sink).and_then(|node| folder.read_file_path(node, sink));
-    let ca_file = fields.get("ca_file").and_then(|node| folder.read_file_path(node, sink));
-    let skip = fields.get("insecure_skip_verify").filter(|node| boolean(node, sink) == Some(true));
-    fields.finish(sink);
+    let keys = RedfishKeys::read(node, folder, sink)?;
+    let RedfishKeys { username, password_file, ca_file, .. } = keys;
+    let url = keys.url.and_then(|node| read_url(node, placeholders, sink));
+    let system = keys.system.and_then(|node| read_system(node, placeholders, sink));
+    let skip = node.get("insecure_skip_verify").filter(|_| keys.insecure_skip_verify);
     if let Some(node) = skip.filter(|_| ca_file.is_some()) {
         let message = "`ca_file` has no effect with `insecure_skip_verify: true`";
         sink.add_help(&codes::BAD_POWER, &node.span, message, "remove one of them");
