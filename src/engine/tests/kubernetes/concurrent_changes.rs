@@ -130,7 +130,7 @@ async fn approval_waives_the_objection_that_it_showed() {
             .await;
     bed.target.set_node("n3", SimulatedNodeState::NotReady);
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
-    bed.advance_secs(30).await;
+    bed.advance_secs(150).await; // The failure is tolerated for two minutes.
     start_manual_run_with(&bed, "node-restart-kubelet", &[("node", "n3")], &[]).await.unwrap();
     let run = bed.wait_for_approval_request().await;
     let needed = NodeObjection::NeededVoters { needed: vec!["m3".into()], staying: 1, voters: 3 };
