@@ -12,7 +12,7 @@ use super::{
 use crate::config::{
     keys::{
         Keys as _,
-        forms::{NonEmpty, Parsed, TEXT, parsed},
+        forms::{List, NonEmpty, Parsed, TEXT, parsed},
         keys, require,
     },
     values::field::{BaseDir, check_name, require_absolute_program},
@@ -26,7 +26,7 @@ use quorate_domain::{
         form::ValueSchema,
         yaml::{
             Node, YamlValue,
-            read::{DiagnosticSink, MapReader, read_keyword, read_string_list, text},
+            read::{DiagnosticSink, MapReader, list, read_keyword, read_string_list, text},
         },
     },
 };
@@ -63,6 +63,12 @@ const SHELL_SAFE_WORD: Parsed<String> = parsed(
     read_shell_safe_word,
 );
 
+/// The words that precede the agent's command. One that is invalid makes the whole list invalid.
+const AGENT_PREFIX: Parsed<Vec<String>, List<Parsed<String>>> =
+    parsed(List(SHELL_SAFE_WORD), |node, sink| {
+        list(node, sink)?.iter().map(|item| read_shell_safe_word(item, sink)).collect()
+    });
+
 /// A command that runs on this machine, without a shell.
 const COMMAND: Parsed<Vec<String>, NonEmpty<Parsed<String>>> =
     parsed(NonEmpty(TEXT), |node, sink| {
@@ -92,7 +98,7 @@ keys! {
         /// The host's IP address or DNS name. Required for SSH and for control plane hosts.
         address: Option<String> = optional(parsed(SHELL_SAFE_WORD, read_address));
         /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
-        r#become: Option<Vec<String>> = optional(List(SHELL_SAFE_WORD));
+        r#become: Option<Vec<String>> = optional(AGENT_PREFIX);
         /// For SSH, the path of the quorate binary on the host.
         path: Option<String> = optional(SHELL_SAFE_WORD).documented_default(DEFAULT_QUORATE_PATH);
         /// The host's zone, available as `cluster.hosts[NAME].zone` in expressions. Disruption budgets use the zone
@@ -138,7 +144,7 @@ keys! {
         transport: Option<&'n Node> =
             optional(Unread(Either(NODE_TRANSPORTS, Either(NodeCommandKeys::schema, NodePodChoice::schema))));
         /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
-        r#become: Option<Vec<String>> = optional(List(SHELL_SAFE_WORD));
+        r#become: Option<Vec<String>> = optional(AGENT_PREFIX);
         /// For SSH, the path of the quorate binary on the nodes.
         path: Option<String> = optional(SHELL_SAFE_WORD).documented_default(DEFAULT_QUORATE_PATH);
         /// How a node is switched off and on. `url`, `system` and `options` name its machine with `${node}`,
@@ -276,9 +282,9 @@ fn read_host(
             let pod = HostPodChoice::read(node, ways.folder, sink)?.pod?;
             ways.pod_transport(&pod.pods, pod.node.as_deref().unwrap_or(name), node, sink)?
         }
-        Some(node) => match read_keyword(node, HOST_TRANSPORTS, sink)? {
+        Some(word) => match read_keyword(word, HOST_TRANSPORTS, sink)? {
             "local" => Transport::Local,
-            _ => ways.ssh_transport(address.as_deref()?, keys.r#become, keys.path),
+            _ => ways.ssh_transport(address.as_deref()?, node, keys.r#become, keys.path)?,
         },
     };
     let services = keys.services.unwrap_or_default();
@@ -307,9 +313,9 @@ pub(super) fn read_node_template(
             let pods = NodePodChoice::read(node, ways.folder, sink)?.pod?;
             ways.pod_transport(&pods, NAME_PLACEHOLDER, node, sink)?
         }
-        Some(node) => {
-            read_keyword(node, NODE_TRANSPORTS, sink)?;
-            ways.ssh_transport(ADDRESS_PLACEHOLDER, keys.r#become, keys.path)
+        Some(word) => {
+            read_keyword(word, NODE_TRANSPORTS, sink)?;
+            ways.ssh_transport(ADDRESS_PLACEHOLDER, node, keys.r#become, keys.path)?
         }
     };
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) = &transport
@@ -329,19 +335,21 @@ pub(super) fn read_node_template(
 }
 
 impl HostAccessSettings<'_> {
-    /// `prefix` precedes the agent's command, and `path` names an installed agent.
+    /// `prefix` and `path` are the values of `become` and `path` in `map`. `None` if one of them is invalid.
     fn ssh_transport(
         &self,
         address: &str,
+        map: &Node,
         prefix: Option<Vec<String>>,
         path: Option<String>,
-    ) -> Transport {
-        let mut agent = prefix.unwrap_or_default();
-        if self.push && path.is_none() {
-            return Transport::Push(self.ssh.command(address, agent));
+    ) -> Option<Transport> {
+        let mut agent = map.get("become").map_or(Some(Vec::new()), |_| prefix)?;
+        if self.push && map.get("path").is_none() {
+            return Some(Transport::Push(self.ssh.command(address, agent)));
         }
-        agent.extend([path.unwrap_or_else(|| DEFAULT_QUORATE_PATH.to_owned()), "agent".to_owned()]);
-        Transport::Agent(self.ssh.command(address, agent))
+        let path = map.get("path").map_or(Some(DEFAULT_QUORATE_PATH.to_owned()), |_| path)?;
+        agent.extend([path, "agent".to_owned()]);
+        Some(Transport::Agent(self.ssh.command(address, agent)))
     }
 
     /// A `quorate pod` command, which takes the place of `ssh`.
