@@ -100,7 +100,7 @@ keys! {
         /// Years, such as `2027:2028`.
         years: Option<&'n Node> = optional(RANGES);
         /// The time zone, such as `Europe/Berlin` or `Local`.
-        location: TimeZone = or(parsed(TEXT, read_time_zone), "UTC");
+        location: Option<TimeZone> = optional(parsed(TEXT, read_time_zone)).documented_default("UTC");
     }
 
     struct TimeOfDayKeys {
@@ -169,7 +169,9 @@ fn read_interval(
         sink.add_help(&codes::MISSING_KEY, &span, "this window would never end", help);
     }
     let [weekdays, days_of_month, months, years] = ranges;
-    Some(RecurringWindow { times, weekdays, days_of_month, months, years, location: keys.location })
+    // The default must not be looked up, because the machine may have no time zone database.
+    let location = keys.location.unwrap_or(TimeZone::UTC);
+    Some(RecurringWindow { times, weekdays, days_of_month, months, years, location })
 }
 
 fn read_minute_range(
