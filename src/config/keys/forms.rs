@@ -140,7 +140,7 @@ pub(in crate::config) fn nested<K>() -> Nested<K> {
     Nested(PhantomData)
 }
 
-/// A value that its user reads, because that depends on other keys.
+/// A value that stays a YAML node, because reading it depends on other keys.
 pub(in crate::config) struct Unread<D>(pub(in crate::config) D);
 
 /// An unread value that has its own section in the reference.

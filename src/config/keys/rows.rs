@@ -56,13 +56,13 @@ pub(in crate::config) fn optional<F>(form: F) -> Plain<F> {
     Plain { form, need: KeyRequirement::Optional, default: None }
 }
 
-/// One of several keys, of which a map needs exactly one. Their user checks that.
+/// One of several keys, of which a map needs exactly one. The code that uses the fields checks that.
 pub(in crate::config) fn alternative<F>(form: F) -> Plain<F> {
     Plain { form, need: KeyRequirement::OneOf, default: None }
 }
 
 impl<F> Plain<F> {
-    /// States a default that the key's user applies.
+    /// States a default in the reference only. The code that uses the field applies it.
     pub(in crate::config) fn documented_default(self, default: impl Into<Json>) -> Self {
         Self { default: Some(default.into()), ..self }
     }

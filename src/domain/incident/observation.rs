@@ -70,7 +70,7 @@ impl SubjectObservation {
         self.describe_after(None)
     }
 
-    /// Like [`Self::describe`], but without the reason if `stated` has given the same one.
+    /// Like [`Self::describe`], but omits the reason if it is that of `stated`, which the reader has already seen.
     pub fn describe_after(&self, stated: Option<&Self>) -> String {
         let state = match (self.condition, self.verdict.as_str()) {
             (SubjectCondition::Down, "down") => "The Kubernetes API was down",

@@ -179,7 +179,7 @@ impl ApprovalRequest {
         ApprovalReason::describe_all(&self.reasons)
     }
 
-    /// Whether it showed this objection, which has this explanation now.
+    /// Whether the request showed this objection. Requests of earlier releases are matched by the explanation.
     pub fn shows(&self, (objection, explanation): &(NodeObjection, String)) -> bool {
         self.objections.contains(objection)
             || legacy_text::shows_objection(&self.reasons, explanation)

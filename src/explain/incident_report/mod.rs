@@ -75,7 +75,7 @@ pub struct IncidentReportView {
     pub diagnostics: Vec<IncidentDiagnosticView>,
     /// What is left to do.
     pub next: Vec<String>,
-    /// The same, with each command apart from its text.
+    /// The steps of `next`, each with its text and its command as separate fields.
     #[serde(default)]
     pub next_steps: Vec<NextStepView>,
     /// What the report lacks, and why.

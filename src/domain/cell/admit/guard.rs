@@ -87,7 +87,7 @@ impl Guard {
         }
     }
 
-    /// The objection and its explanation, if this guard objects and only an approver who has seen that can waive it.
+    /// This guard's objection to a node's repair, with its explanation. Only a request that shows it can waive it.
     pub fn node_objection(&self) -> Option<&(NodeObjection, String)> {
         let (Self::LeftAlone(found) | Self::ControlPlane(found) | Self::Voter(found)) = self else {
             return None;
