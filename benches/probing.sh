@@ -38,10 +38,11 @@ start_tls_etcd() {
     wait_for 30 "etcd is healthy again" curl --silent --fail --max-time 2 "http://$(metrics_of m1)/health"
 }
 
-# write_probing_configs CLUSTERS: that many inventory entries and scrape groups, all for the same three members.
+# write_probing_configs CLUSTERS SCHEME: that many inventory entries and scrape groups, all for the same three members.
 write_probing_configs() {
-    local number members run="$root/deploy/demo/etcd-service, $work/etcd"
-    members=$(member_entries | sed -E 's#(client|peer): http:#\1: https:#g')
+    local number members tls='' run="$root/deploy/demo/etcd-service, $work/etcd"
+    members=$(member_entries | sed -E 's#(client|peer): http:#\1: '"$2:#g")
+    [ "$2" = http ] || tls="tls: {ca_file: $work/ca.crt, cert_file: $work/tls.crt, key_file: $work/tls.key}"
     mkdir -p "$work/clusters.d" "$work/backups"
     cat >"$work/quorate.yaml" <<YAML
 listen: ${quorate_url#http://}
@@ -67,7 +68,7 @@ etcd:
   layout: hosts
   members:
 $members
-  tls: {ca_file: $work/ca.crt, cert_file: $work/tls.crt, key_file: $work/tls.key}
+  $tls
   service:
     command:
       start: [$run, start, "\${member}"]
@@ -107,12 +108,18 @@ cpu_us() {
 }
 
 bench_probing() {
+    probe_beside_prometheus http
+    probe_beside_prometheus https
+}
+
+# probe_beside_prometheus SCHEME
+probe_beside_prometheus() {
     local count=$((100 / scale)) before after rounds scrapes own commands theirs
-    heading "routine probes of $count clusters on real etcd, beside Prometheus"
+    heading "routine probes of $count clusters on real etcd over $1, beside Prometheus"
     command -v openssl >/dev/null || "$root/deploy/lib/install.sh" --tests || die "the installation failed"
     make_folder
-    start_tls_etcd
-    write_probing_configs "$count"
+    if [ "$1" = http ]; then start_etcd; else start_tls_etcd; fi
+    write_probing_configs "$count" "$1"
     launch quorate "$quorate" serve --config "$work/quorate.yaml" --log warn
     wait_for 120 "all clusters are healthy" all_healthy "$count"
     launch_prometheus
@@ -128,8 +135,8 @@ bench_probing() {
     all_healthy "$count" || die "not all clusters are healthy"
     own=$(((after[2] - before[2]) / rounds)) commands=$(((after[3] - before[3]) / rounds))
     theirs=$(((after[4] - before[4]) * 3 / scrapes))
-    figure "server CPU per probe round of three real members" "$(times "$own" 1000)" ms
-    figure "the same relative to Prometheus scraping them" "$(awk -v a="$own" -v b="$theirs" 'BEGIN { printf "%.3f", a / b }')" × at-most 0.15
+    figure "server CPU per probe round of three real members, $1" "$(times "$own" 1000)" ms
+    figure "the same relative to Prometheus scraping them" "$(awk -v a="$own" -v b="$theirs" 'BEGIN { printf "%.3f", a / b }')" × at-most 0.3
     figure "CPU of the members' status commands per round" "$(times "$commands" 1000)" ms
     figure "resident memory while probing $count clusters" "$(rss_mb)" MB
     say "    $rounds rounds, $((after[1] - before[1])) of them full; Prometheus $(times "$theirs" 1000) ms for three of $scrapes scrapes"

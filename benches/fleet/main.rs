@@ -17,6 +17,7 @@
 //! fleet restart DIR CLUSTERS                   milliseconds to start on a store, and entries not in a snapshot
 //! fleet settle DIR CLUSTERS                    starts and waits until snapshots cover most of the journal
 //! fleet report DIR PROGRAM CLUSTERS INCIDENTS  the real server on such a store in DIR/journal: the period report
+//! fleet interfaces DIR PROGRAM CLUSTERS ALERTS the same: each API route, page and command
 //! fleet soak DIR PROGRAM URL CLUSTERS MINUTES SAMPLES_DIR
 //!                                              the real server on both stores: growth of its resources under load
 //! ```
@@ -27,6 +28,7 @@
 mod crowd;
 mod history;
 mod house;
+mod interfaces;
 mod member;
 mod pages;
 mod paging;
@@ -97,6 +99,10 @@ fn main() -> Result<()> {
             let (dir, clusters, incidents) =
                 (Path::new(dir), clusters.parse()?, incidents.parse()?);
             runtime()?.block_on(report::bench_period_report(dir, program, clusters, incidents))
+        }
+        ["interfaces", dir, program, clusters, alerts] => {
+            let (dir, clusters, alerts) = (Path::new(dir), clusters.parse()?, alerts.parse()?);
+            runtime()?.block_on(interfaces::bench_interfaces(dir, program, clusters, alerts))
         }
         ["restart", dir, clusters] => {
             runtime()?.block_on(history::bench_restart(Path::new(dir), clusters.parse()?))

@@ -157,7 +157,11 @@ impl BenchServerProcess {
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<String> {
-        let answer = self.client.get(format!("{}{path}", self.base)).send().await?;
+        let mut request = self.client.get(format!("{}{path}", self.base));
+        if !self.token.is_empty() {
+            request = request.bearer_auth(self.token.trim());
+        }
+        let answer = request.send().await?;
         Ok(answer.error_for_status()?.text().await?)
     }
 
