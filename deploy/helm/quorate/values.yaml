@@ -162,6 +162,7 @@ securityContext:
 terminationGracePeriodSeconds: 60
 podLabels: {}
 podAnnotations: {}
+# Defaults to system-cluster-critical with a preset.
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []

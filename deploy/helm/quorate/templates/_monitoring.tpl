@@ -1,6 +1,7 @@
 {{/* Connects the kube-prometheus-stack release in `monitoring.release`. quorate polls its Alertmanager, whose routes stay as they are. */}}
 {{- define "quorate.resolveMonitoring" -}}
 {{- $monitoring := .Values.monitoring -}}
+{{- $prefixes := dict "prometheus" "" "alertmanager" "" -}}
 {{- if .Values.resolved.isOnline -}}
   {{- $found := list -}}
   {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Alertmanager" -}}
@@ -15,6 +16,16 @@
   {{- else if not $monitoring.namespace -}}
     {{- fail (printf "No Alertmanager belongs to the release %q. Install kube-prometheus-stack first, or set monitoring.namespace." $monitoring.release) -}}
   {{- end -}}
+  {{- /* A server that is published under a sub-path serves its API there, also inside the cluster. */ -}}
+  {{- range $name := keys $prefixes -}}
+    {{- if $.Capabilities.APIVersions.Has (print "monitoring.coreos.com/v1/" (title $name)) -}}
+      {{- range (lookup "monitoring.coreos.com/v1" (title $name) $monitoring.namespace "").items -}}
+        {{- if eq (dig "labels" "release" "" .metadata) $monitoring.release -}}
+          {{- $_ := set $prefixes $name (print "/" (dig "spec" "routePrefix" "" .) | clean | trimSuffix "/") -}}
+        {{- end -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 {{- $namespace := $monitoring.namespace | default "monitoring" -}}
 {{- $_ := merge $monitoring (dict "labels" (dict "release" $monitoring.release)) -}}
@@ -28,7 +39,7 @@
     {{- include "quorate.setDefault" (list $.Values.cluster $name dict) -}}
     {{- $endpoint := index $.Values.cluster $name -}}
     {{- if not $endpoint.urls -}}
-      {{- include "quorate.setDefault" (list $endpoint "url" (printf "http://%s-operated.%s.svc:%d" $name $namespace $port)) -}}
+      {{- include "quorate.setDefault" (list $endpoint "url" (printf "http://%s-operated.%s.svc:%d%s" $name $namespace $port (index $prefixes $name))) -}}
     {{- end -}}
   {{- end -}}
   {{- include "quorate.setDefault" (list .Values.cluster.alertmanager "poll_only" (not $monitoring.alertmanagerConfig.enabled)) -}}

@@ -81,6 +81,8 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- include "quorate.setDefault" (list $cluster "mode" "propose") -}}
 {{- include "quorate.setDefault" (list $cluster "triggers" (list "alerts" "probes")) -}}
 {{- include "quorate.setDefault" (list .Values.agent "enabled" (and $preset.agent (ne $cluster.mode "observe"))) -}}
+{{- /* A node that runs short of memory must not evict the server, and a full cluster must make room for it. */ -}}
+{{- $_ := set .Values "priorityClassName" (.Values.priorityClassName | default "system-cluster-critical") -}}
 {{- with $preset.services }}{{ $_ := merge $cluster (dict "kubernetes" (dict "services" .)) }}{{ end -}}
 
 {{- $nodes := list -}}

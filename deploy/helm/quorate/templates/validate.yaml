@@ -1,8 +1,5 @@
 {{- include "quorate.resolve" . -}}
 {{/* Checks that the values schema cannot express. This template produces no object. */}}
-{{- if not (.Files.Get "files/kubernetes/patient/role.yaml") }}
-  {{- fail "The symbolic links in the chart's files folder do not resolve. Use a full checkout, or an archive from helm package." }}
-{{- end }}
 {{- if and .Values.agent.enabled (eq .Values.agent.namespace .Release.Namespace) }}
   {{- fail "Set agent.namespace to a namespace other than the release's. The agent's namespace admits privileged pods." }}
 {{- end }}

@@ -119,6 +119,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/manifests.rs",
         r#""create", "secret", "generic", "quorate""#,
     ),
+    (
+        "kubectl --namespace quorate create secret generic bmc ",
+        "tests/lab/operations/helm/render.rs",
+        r#"documented_code_blocks("kubectl --namespace quorate create secret")"#,
+    ),
 ];
 
 /// Subcommands that are only parsed, because they would never exit or would write to the working directory.

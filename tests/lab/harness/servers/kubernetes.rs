@@ -371,7 +371,12 @@ impl LabKubernetes {
     /// Installs a namespaced kind whose `spec` has no fields.
     #[track_caller]
     pub(crate) fn install_empty_crd(&self, version: &str, kind: &str) {
-        self.install_crd(&namespaced_crd(version, kind, "spec", &json!({})));
+        self.install_crd_with_spec(version, kind, &json!({}));
+    }
+
+    /// Installs a namespaced CRD whose `spec` has these fields, each with its schema.
+    pub(crate) fn install_crd_with_spec(&self, version: &str, kind: &str, fields: &Value) {
+        self.install_crd(&namespaced_crd(version, kind, "spec", fields));
     }
 
     /// The path of the administrator's kubeconfig.

@@ -73,6 +73,7 @@ fn presets_mount_only_a_client_certificate() {
         assert!(keys.iter().all(|path| !path.contains("ca.key")), "{paths:?}");
         let pod = chart.pod_spec("StatefulSet");
         assert_eq!(pod["securityContext"]["runAsNonRoot"], files == 0);
+        assert_eq!(pod["priorityClassName"], "system-cluster-critical");
         assert!(pod["affinity"]["podAntiAffinity"].to_string().contains("alertmanager"));
         assert_eq!(chart.only_of_kind("Pod")["spec"]["containers"][0]["args"][0], "doctor");
     }
@@ -85,8 +86,9 @@ fn presets_mount_only_a_client_certificate() {
 fn own_values_win_over_a_preset() {
     let chart = HelmTestShell::new().render_chart(
         "--set preset=k3s,cluster.mode=observe,cluster.etcd=false,agent.enabled=false \
-         --set monitoring.release=stack,monitoring.dashboards.enabled=false",
+         --set monitoring.release=stack,monitoring.dashboards.enabled=false,priorityClassName=mine",
     );
+    assert_eq!(chart.pod_spec("StatefulSet")["priorityClassName"], "mine");
     let cluster = &rendered_config(&chart)["clusters"][0];
     assert!(cluster["mode"] == "observe" && cluster["etcd"].is_null(), "{cluster}");
     assert!(chart.all_of_kind("DaemonSet").is_empty() && host_paths(&chart).is_empty());

@@ -167,11 +167,8 @@ fn roles_and_policies_follow_custom_names() {
 #[test]
 #[ignore = "tier: ci"]
 fn rules_and_dashboards_have_one_source() {
-    for entry in fs::read_dir(repo_path("deploy/helm/quorate/files")).unwrap() {
-        let path = entry.unwrap().path();
-        assert!(path.is_symlink(), "{} is a copy", path.display());
-    }
     let terminal = HelmTestShell::new();
+    assert_eq!(terminal.run("find deploy/helm/quorate -type l"), "", "Flux drops symbolic links");
     let chart = terminal.render_chart(&format!("{ALL_OPTIONS_FLAG} --set ingress.enabled=false"));
     let files = terminal
         .run_for_objects(&format!("sed -s 1i--- '{}'/*.yaml", repo_path("rules/alerts").display()));
@@ -204,15 +201,18 @@ fn documented_values_pass_quorate_check() {
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
         "current-context": "c",
     });
-    let create = documented_code_blocks("kubectl --namespace quorate create secret").remove(0);
+    let authority = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
     for values in documented_code_blocks("# values.yaml") {
         let terminal = HelmTestShell::new();
         fs::write(terminal.path("values.yaml"), values).unwrap();
         fs::write(terminal.path("prod-kubeconfig"), kubeconfig.to_string()).unwrap();
+        fs::write(terminal.path("bmc.pass"), "secret").unwrap();
+        fs::write(terminal.path("bmc-ca.crt"), &authority).unwrap();
         let mut chart = terminal.render_chart("--values values.yaml");
-        chart.0.extend(
-            terminal.run_for_objects(&format!("{} --dry-run=client -o yaml", create.trim())).0,
-        );
+        for create in documented_code_blocks("kubectl --namespace quorate create secret") {
+            let print = format!("{} --dry-run=client -o yaml", create.trim());
+            chart.0.extend(terminal.run_for_objects(&print).0);
+        }
         pod::mount_volumes(&terminal, &chart, 9912);
         // Check with the pod's own address, which requires authentication.
         terminal.run(
@@ -279,6 +279,11 @@ fn bad_values_are_refused_by_name() {
         ("replicas=2", "replicas"),
         ("agent.enable=true", "enable"),
         ("cluster.mode=automatic", "propose"),
+        ("cluster.polcy=x", "polcy"),
+        ("cluster.etcd.backups.s3.buckt=x", "buckt"),
+        ("cluster.triggers={probe}", "probes"),
+        ("config.notify.pagerduty.routing_key=x", "routing_key"),
+        ("config.clusters[0].kubernetes.kube_config=x", "kube_config"),
         ("cluster.enabled=false", "No cluster is configured"),
         ("config.listen=:80", "Remove config.listen"),
         ("ingress.enabled=true", "Set ingress.host"),

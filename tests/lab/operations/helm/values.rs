@@ -211,3 +211,41 @@ fn defaults_can_be_removed() {
         assert!(!labels.contains("grafana_dashboard"));
     }
 }
+
+#[test]
+#[ignore = "tier: ci"]
+fn stack_is_reached_under_its_route_prefix() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let (kubernetes, terminal) =
+        (LabKubernetes::start_with_nodes(&etcd, &[]), HelmTestShell::new());
+    fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
+    terminal.run(&format!("kubectl create -f '{}'", LabTools::path("MONITORING_CRDS").display()));
+    for (kind, prefix) in [("Alertmanager", "/alerts/"), ("Prometheus", "/metrics")] {
+        let fields = json!({"routePrefix": {"type": "string"}});
+        kubernetes.install_crd_with_spec("monitoring.coreos.com/v1", kind, &fields);
+        for (release, prefix) in [("stack", prefix), ("unrelated", "/")] {
+            let metadata = json!({"name": release, "labels": {"release": release}});
+            let object = json!({
+                "apiVersion": "monitoring.coreos.com/v1", "kind": kind, "metadata": metadata,
+                "spec": {"routePrefix": prefix},
+            });
+            fs::write(terminal.path("object.json"), object.to_string()).unwrap();
+            eventually(GENEROUS_TIMEOUT, "the object is created", || {
+                terminal.try_run("kubectl create -f object.json").status.success()
+            });
+        }
+    }
+    for (release, prometheus, alertmanager) in
+        [("stack", "/metrics", "/alerts"), ("unrelated", "", "")]
+    {
+        let chart = terminal.install_chart(&format!("--set monitoring.release={release}"));
+        let cluster = &rendered_config(&chart)["clusters"][0];
+        assert_eq!(
+            [&cluster["prometheus"]["url"], &cluster["alertmanager"]["url"]],
+            [
+                &json!(format!("http://prometheus-operated.default.svc:9090{prometheus}")),
+                &json!(format!("http://alertmanager-operated.default.svc:9093{alertmanager}")),
+            ]
+        );
+    }
+}
