@@ -59,7 +59,8 @@ pub(crate) async fn bench_interfaces(
         ("RUN", first_item(&server, "runs", "id").await?),
         ("LOSS", first_item(&server, "losses", "id").await?),
     ];
-    let fill = |text: &str| items.iter().fold(text.to_owned(), |text, (word, id)| text.replace(word, id));
+    let fill =
+        |text: &str| items.iter().fold(text.to_owned(), |text, (word, id)| text.replace(word, id));
     for path in PATHS.split_whitespace() {
         print_median(path, async || server.get(&fill(path)).await.map(drop)).await?;
     }
@@ -67,7 +68,9 @@ pub(crate) async fn bench_interfaces(
         let run = async || {
             let mut command = Command::new(program);
             command.args(fill(line).split(' ')).current_dir(&dir).stdout(Stdio::null());
-            command.env("QUORATE_SERVER", &server.base).env("QUORATE_TOKEN_FILE", "journal/local.token");
+            command
+                .env("QUORATE_SERVER", &server.base)
+                .env("QUORATE_TOKEN_FILE", "journal/local.token");
             let output = command.stderr(Stdio::piped()).spawn()?.wait_with_output().await?;
             // A command that reports problems of the mock clusters exits with 1.
             ensure!(matches!(output.status.code(), Some(0 | 1)), "{line}: {output:?}");

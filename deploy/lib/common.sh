@@ -74,15 +74,15 @@ is_static() {
 host_target() { rustc -vV | sed -n 's/^host: //p'; }
 
 # static_cargo VERB ARGUMENT…: with all libraries in it. With the target named, build scripts are built as ever. Packed,
-# the relocations that each start reads take 13 KB.
+# the relocations that each start reads take 13 KB. The bitcode is for build_agent.
 static_cargo() {
     QUORATE_REVISION=$(revision) \
-        RUSTFLAGS='-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs' \
-        cargo "$1" --locked --target "$(host_target)" "${@:2}"
+        RUSTFLAGS='-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs -C embed-bitcode=yes' \
+        cargo "$1" --locked --release --features jemalloc --target "$(host_target)" "${@:2}"
 }
 
-build_release() { static_cargo build --release --features jemalloc "$@"; }
+build_release() { static_cargo build "$@"; }
 
-# The two programs as they are shipped; from the root of the repository.
-build_server() { build_release "$@"; }
-build_agent() { static_cargo build --profile agent "$@"; }
+# The agent links the crates that were compiled for the server. Most of its resident memory is its own code, so
+# link-time optimisation removes what it does not use.
+build_agent() { static_cargo rustc "$@" -- -C lto=fat; }

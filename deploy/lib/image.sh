@@ -64,7 +64,8 @@ make_rust_base() {
     commit_base rust "$root" --env "PATH=/mnt/rust/bin:$base_path" --env CARGO_HOME=/usr/local/cargo
 }
 
-# build_image NAME [PROGRAM]: a given program replaces the Containerfile's build stage.
+# build_image NAME [PROGRAM [AGENT_DIR]]: a given program replaces the Containerfile's build stage. Otherwise that stage
+# can also leave quorate-agent in a folder.
 build_image() {
     local options
     write_build_sources
@@ -77,6 +78,7 @@ build_image() {
         make_rust_base
         options=(--build-arg BUILD_BASE=localhost/rust --build-arg "REVISION=$(revision)"
             --volume "$(rustc --print sysroot):/mnt/rust:ro" --volume "$work/crates:/mnt/crates:ro")
+        [ -z "${3-}" ] || options+=(--build-arg AGENT_DIR=/mnt/agent --volume "$3:/mnt/agent")
     fi
     buildah build --pull-never --file deploy/Containerfile --tag "$1" --build-arg BASE=localhost/debian "${options[@]}" \
         --volume "$work/sources.list:/etc/apt/sources.list:ro" \
