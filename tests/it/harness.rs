@@ -81,18 +81,18 @@ fn short_grace_rules() -> Vec<(String, String)> {
     files
 }
 
-/// An inventory entry of three members.
+/// An inventory entry of three members. Its hosts have the names that `FakeTarget` reports.
 pub(crate) fn cluster_entry_yaml(name: &str) -> String {
     let member = |n: u32| {
         format!(
-            "    - {{name: m{n}, client: \"http://10.0.0.{n}:2379\", peer: \"http://10.0.0.{n}:2380\", host: h{n}}}\n"
+            "    - {{name: m{n}, client: \"http://10.0.0.{n}:2379\", peer: \"http://10.0.0.{n}:2380\", host: h-m{n}}}\n"
         )
     };
     let members: String = (1..=3).map(member).collect();
     format!(
         "name: {name}\nmatch: '{{cluster=\"{name}\"}}'\netcd:\n  layout: hosts\n  members:\n{members}  \
          service: {{command: {{start: [/a], stop: [/b], status: [/c], mask: [/d], unmask: [/e]}}}}\n  \
-         data_dir: \"/srv/etcd/${{member}}\"\nhosts: {{h1: {{transport: local}}, h2: {{transport: local}}, h3: {{transport: local}}}}\n"
+         data_dir: \"/srv/etcd/${{member}}\"\nhosts: {{h-m1: {{transport: local}}, h-m2: {{transport: local}}, h-m3: {{transport: local}}}}\n"
     )
 }
 

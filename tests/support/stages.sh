@@ -61,7 +61,7 @@ stage_unit() {
     return "$status"
 }
 
-# The long simulations and crash points, at the lowest priority.
+# The long simulations and crash points.
 stage_simulations() {
     local programs program status=0
     [ "${#long_tiers[@]}" -gt 0 ] || { fail "the simulations are in the long tiers: run tests/run full simulations" && return 1; }
@@ -69,7 +69,7 @@ stage_simulations() {
     mapfile -t programs <<<"$programs"
     for program in "${programs[@]}"; do
         is_simulation "$program" || continue
-        (renice -n 19 -p "$BASHPID" >/dev/null && run_tagged "$program" "$(nproc)" "${long_tiers[@]}") || status=1
+        run_tagged "$program" "$(nproc)" "${long_tiers[@]}" || status=1
     done
     return "$status"
 }
@@ -140,7 +140,7 @@ stage_rules() {
 
 stage_docs() {
     local program
-    program=$(tested_program) && docs/generate --check --program "$program"
+    program=$(tested_program) && docs/generate --check --program "$program" && deploy/helm/generate --check
 }
 
 # The demo runs the dashboards' queries against a Prometheus that has seen a repair.

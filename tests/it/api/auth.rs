@@ -304,6 +304,7 @@ async fn accepted_and_refused_commands_are_audited() {
 }
 
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn shared_secret_gets_the_weaker_role() {
     let app = TestApp::start_with_config(|config| {
         for (name, role) in [("view", Role::Viewer), ("approve", Role::Approver)] {

@@ -81,6 +81,7 @@ async fn new_connections_evict_idle_ones() {
 }
 
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn stalled_webhooks_block_no_other_routes() {
     raise_open_file_limit();
     let app = TestApp::start().await;
@@ -108,6 +109,7 @@ async fn stalled_webhooks_block_no_other_routes() {
 /// Plan requests must not share a concurrency limit with reads, because even a valid plan request holds its slot until
 /// its probe finishes.
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn stalled_plans_do_not_block_reads() {
     raise_open_file_limit();
     let app = TestApp::start().await;

@@ -161,6 +161,7 @@ async fn plan_is_complete_and_read_only() {
 /// Building a plan probes the cluster, which is slow if members do not respond. A plan request whose probe takes longer
 /// than the usual request timeout must still succeed.
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn slow_plan_outlasts_request_timeout() {
     let app = TestApp::start().await;
     app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
@@ -182,6 +183,7 @@ async fn slow_plan_outlasts_request_timeout() {
 /// be applied once the disk recovers.
 /// Covers requirement E22 (tests/README.md).
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn command_times_out_on_hung_disk() {
     let app = TestApp::start().await;
     app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
@@ -360,6 +362,7 @@ async fn excessive_command_duration_is_refused() {
 
 /// Covers requirement E22 (tests/README.md).
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn why_reports_hung_store_first() {
     let (app, run) = start_awaiting_approval().await;
     app.store.simulate_hung_disk();

@@ -10,8 +10,8 @@ use quorate_domain::rules::action::ErrorKind;
 use quorate_engine::clock::Clock;
 use quorate_sim::{FakeTarget, SimulatedMemberState};
 
-const DRAIN_HOOK_SPEC: &str = "{before: fence-others, steps: [{name: drain, host.run: {host: h1, argv: [/srv/drain], changes: service}, \
-                     undo: [{host.run: {host: h1, argv: [/srv/undrain], changes: service}}]}]}";
+const DRAIN_HOOK_SPEC: &str = "{before: fence-others, steps: [{name: drain, host.run: {host: h-m1, argv: [/srv/drain], changes: service}, \
+                     undo: [{host.run: {host: h-m1, argv: [/srv/undrain], changes: service}}]}]}";
 const SHORT_GRACE_OVERRIDE: &str =
     "{response: etcd-quorum-lost, grace: {for: 2s, samples: 2, max_gap: 2s}}";
 
@@ -68,11 +68,11 @@ async fn await_run(app: &TestApp, state: &str) -> Value {
 #[tokio::test]
 async fn plan_lists_every_possible_command() {
     let inner = r#"{destroys: nothing, params: {state: {type: string, required: true}}, steps: [
-        {name: open, when: 'params.state == "x"', host.run: {host: h1, argv: [/srv/a], changes: service}}]}"#;
+        {name: open, when: 'params.state == "x"', host.run: {host: h-m1, argv: [/srv/a], changes: service}}]}"#;
     let outer = r#"{destroys: nothing, steps: [
-        {name: certain, when: 'cluster.name == "c1"', host.run: {host: h1, argv: [/srv/b], changes: service},
-         finally: [{host.run: {host: h1, argv: [/srv/c], changes: service}}]},
-        {name: never, when: 'cluster.name == "c2"', host.run: {host: h1, argv: [/srv/d], changes: service}},
+        {name: certain, when: 'cluster.name == "c1"', host.run: {host: h-m1, argv: [/srv/b], changes: service},
+         finally: [{host.run: {host: h-m1, argv: [/srv/c], changes: service}}]},
+        {name: never, when: 'cluster.name == "c2"', host.run: {host: h-m1, argv: [/srv/d], changes: service}},
         {name: down, foreach: {in: 'etcd.voters.filter(m, !etcd.members[m].serving)', as: m,
          do: [{name: read, host.service.look: {member: "${m}"}}]}},
         {name: nested, call: {playbook: inner, with: {state: "${steps.certain.output.stdout}"}}}]}"#;
@@ -89,11 +89,11 @@ async fn plan_lists_every_possible_command() {
         lines[..lines.len() - 1],
         [
             "## Steps of outer",
-            "host.run h1",
+            "host.run h-m1",
             "host.service.look <m>  # if needed",
-            "host.run h1  # if needed",
+            "host.run h-m1  # if needed",
             "## Clean up",
-            "host.run h1",
+            "host.run h-m1",
         ]
     );
     app.stop().await;
@@ -380,7 +380,7 @@ async fn check_names_prometheus_templates() {
 
 #[tokio::test]
 async fn check_names_refusable_values() {
-    let run = |argv: &str| format!("host.run: {{host: h1, argv: [{argv}], changes: nothing}}");
+    let run = |argv: &str| format!("host.run: {{host: h-m1, argv: [{argv}], changes: nothing}}");
     let post = |args: &str| format!("http.request: {{method: POST, {args}, changes: nothing}}");
     let warnings = async |rules: &str| {
         let checked = run_check_with_rules(rules).await;
@@ -450,7 +450,7 @@ async fn plan_predicts_failing_step() {
         {name: fit, expect: {that: 'params.unit != \"sshd\"', message: 'Leave ${params.unit} alone.'}}, \
         {name: maybe, when: 'has(alert)', expect: {that: 'alert.labels.unit == \"a\"', message: Other.}}, \
         {name: tell, when: 'params.unit == \"alert\"', expect: {that: 'alert.labels.unit == \"a\"', message: Other.}}, \
-        {name: show, host.run: {host: h1, argv: [/bin/sh, -c, 'echo ${params.unit}'], changes: nothing}}]}";
+        {name: show, host.run: {host: h-m1, argv: [/bin/sh, -c, 'echo ${params.unit}'], changes: nothing}}]}";
     let dir = config_dir_with_rules("propose", &rule_document("Playbook", "mine", spec));
     let cluster = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);
     let app = TestApp::start_from_folder(dir, Clock::start().now(), cluster).await;

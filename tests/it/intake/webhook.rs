@@ -246,6 +246,7 @@ async fn response_waits_for_commit() {
 }
 
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn slow_body_times_out() {
     let app = TestApp::start().await;
     let began = tokio::time::Instant::now();
@@ -262,6 +263,7 @@ async fn slow_body_times_out() {
 }
 
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn unfinished_header_times_out() {
     let app = TestApp::start().await;
     let mut stream = TcpStream::connect(app.url.trim_start_matches("http://")).await.unwrap();
@@ -285,6 +287,7 @@ async fn failed_sync_stops_the_server() {
 }
 
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn readiness_follows_commit_failures() {
     let app = TestApp::start().await;
     app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
@@ -308,6 +311,7 @@ async fn readiness_follows_commit_failures() {
 /// webhooks get a 503. The server must also report that it is not ready, so that no traffic is routed to it.
 /// Covers requirement E22 (tests/README.md).
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn uncommitted_bodies_count_towards_limit() {
     let body = webhook_payload(&json!([firing_alert(&json!({"alertname": "x"}))]));
     let room = body.to_string().len() as u64 * 3 / 2;
@@ -339,6 +343,7 @@ async fn uncommitted_bodies_count_towards_limit() {
 
 /// Covers requirement E22 (tests/README.md).
 #[tokio::test]
+#[ignore = "tier: ci"]
 async fn server_stops_despite_hung_disk() {
     let app = TestApp::start().await;
     app.store.simulate_hung_disk();

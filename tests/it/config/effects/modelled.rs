@@ -26,7 +26,7 @@ kind: Playbook
 metadata: {name: inspect, description: For a test.}
 spec:
   destroys: nothing
-  steps: [{name: read, timeout: 5m, host.run: {host: h1, argv: [/srv/inspect], changes: nothing}}]
+  steps: [{name: read, timeout: 5m, host.run: {host: h-m1, argv: [/srv/inspect], changes: nothing}}]
 ---
 apiVersion: quorate/v1
 kind: Playbook
@@ -35,8 +35,8 @@ spec:
   destroys: nothing
   steps:
     - name: read
-      when: 'cluster.labels["tier"] == "gold" && cluster.hosts["h1"].zone == "a"'
-      host.run: {host: h1, argv: [/srv/inspect], changes: nothing}
+      when: 'cluster.labels["tier"] == "gold" && cluster.hosts["h-m1"].zone == "a"'
+      host.run: {host: h-m1, argv: [/srv/inspect], changes: nothing}
 "#;
 
 /// A server with the playbooks `inspect` and `inspect-gold`. Its test must have paused the clock.

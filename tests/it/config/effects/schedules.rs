@@ -80,8 +80,9 @@ async fn playbooks_read_labels_and_zones() {
         [("gold", "a"), ("tin", "a"), ("gold", "b")].into_iter().enumerate()
     {
         let settings = format!("labels: {{tier: {tier}}}\nschedule: {{inspect-gold: 1d}}");
-        entries
-            .push(entry_with(index, &settings).replace("h1: {", &format!("h1: {{zone: {zone}, ")));
+        entries.push(
+            entry_with(index, &settings).replace("h-m1: {", &format!("h-m1: {{zone: {zone}, ")),
+        );
     }
     let server = ModelledServer::start("", &entries, identity).await;
     pass_seconds(30).await;
