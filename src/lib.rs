@@ -62,7 +62,7 @@
 //!   in its `ALL`. The compiler finds the matches to extend. Search for `RepairComponent::` to find rules that apply to
 //!   only one domain. New evidence needs an input and a method of [`targets::Target`], as in
 //!   `domain/cell/observe/nodes.rs`, a model in `sim/target.rs`, and variables in
-//!   `domain/rules/{vocabulary,bindings,glossary}.rs`. Then run `docs/generate`.
+//!   `domain/rules/bindings`. Then run `docs/generate`.
 pub mod app;
 pub mod cli;
 pub mod config;

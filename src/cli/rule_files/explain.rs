@@ -41,8 +41,8 @@ fn reference_sections() -> Vec<(&'static str, Vec<KeyDoc>)> {
         keys::key_docs_by_section(&grammar(kind)).into_iter().flat_map(|(_, all)| all).collect()
     };
     let variables = glossary::variables().into_iter().map(|(path, ty, about)| match ty {
-        Some(ty) => entry(path, &format!("{about} ({ty})")),
-        None => entry(path, about),
+        Some(ty) => entry(&path, &format!("{about} ({ty})")),
+        None => entry(&path, about),
     });
     let functions = glossary::FUNCTIONS.iter().map(|(name, about)| entry(name, about));
     let problems =

@@ -20,7 +20,7 @@ use crate::{
         shared::{SharedMap, SharedSet},
         time::Time,
     },
-    rules::{bindings::labels_value, expr::Value, response::Response},
+    rules::response::Response,
 };
 
 /// Alerts by subject and signal, of one cluster.
@@ -293,27 +293,6 @@ impl Signal {
             }
         }
         signal
-    }
-
-    /// The signal as an expression value: `{firing, resolved, age?, labels, annotations}`.
-    pub fn value(&self, now: Time) -> Value {
-        let count = |n: usize| Value::Int(i64::try_from(n).unwrap_or(i64::MAX));
-        let labels =
-            Value::map(self.labels.iter().map(|(n, v)| (n.as_str(), Value::str(v.as_str()))));
-        let mut fields = vec![
-            ("firing", count(self.firing)),
-            ("resolved", count(self.resolved)),
-            ("labels", labels),
-            (
-                "annotations",
-                self.annotations.as_ref().map_or_else(|| Value::map::<&str>([]), labels_value),
-            ),
-        ];
-        if let Some(since) = self.since {
-            let age = i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX);
-            fields.push(("age", Value::Duration(age)));
-        }
-        Value::map(fields)
     }
 }
 

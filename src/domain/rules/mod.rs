@@ -7,7 +7,6 @@ pub mod action;
 pub mod bindings;
 pub mod codes;
 mod definitions;
-pub(crate) mod derived;
 pub mod diagnostic;
 pub mod document;
 pub mod entry;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     alert::labels::Labels,
     incident::correlation::Signal,
-    rules::{bindings::labels_value, expr::Value},
+    rules::{bindings::alert_value, expr::Value},
 };
 
 /// The alert that started a run. It is stored with the plan, so it stays readable after the alert has resolved.
@@ -34,9 +34,6 @@ impl RunAlert {
 
     /// The value of the variable `alert`.
     pub(crate) fn value(&self) -> Value {
-        Value::map([
-            ("labels", labels_value(&self.labels)),
-            ("annotations", labels_value(&self.annotations)),
-        ])
+        alert_value(&self.labels, &self.annotations)
     }
 }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::rules::{
     action::Failure,
+    bindings::run_value,
     expr::Value,
     playbook::model::{OnError, Step, StepKind, nested_steps},
     vocabulary::ALERT_VARIABLE,
@@ -117,13 +118,7 @@ impl<'r> VariableCollector<'r> {
 
     fn finish(mut self, run: &Run) -> BTreeMap<String, Value> {
         self.out.insert("steps".into(), Value::Map(Arc::new(self.steps)));
-        let upload = run.plan.ordered.iter().flat_map(|it| &it.pending_upload).map(|upload| {
-            let members = upload.members.iter().map(|name| Value::str(name.as_str())).collect();
-            let backup = ("backup", Value::str(upload.backup.to_string()));
-            ("pending_upload", Value::map([backup, ("members", Value::list(members))]))
-        });
-        let fields = upload.chain([("id", Value::str(run.id.to_string()))]);
-        self.out.insert("run".into(), Value::map(fields));
+        self.out.insert("run".into(), run_value(run));
         let params = self.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
         self.out.insert("params".into(), Value::map(params));
         if let Some(alert) = run.plan.alert.as_ref().filter(|_| !self.is_alert_shadowed) {

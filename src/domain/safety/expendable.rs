@@ -200,7 +200,7 @@ mod tests {
             let others = json!({"steps": {"unit": {"output": reading}}, "params": {"member": "m1"}});
             let others = others.as_object().unwrap().iter();
             let others = others.map(|(name, value)| (name.clone(), Value::from_json(value).unwrap()));
-            let values = others.chain([("etcd".to_owned(), etcd_value(&etcd, None, None))]).collect();
+            let values = others.chain([("etcd".to_owned(), etcd_value(&etcd, None))]).collect();
             let expected = match released.eval_bool(&Bindings { values, cluster: cluster.clone(), now: Time(0) }) {
                 Err(EvalError::Unknown { .. }) => None,
                 result => Some(result.unwrap()),

@@ -17,7 +17,7 @@ use crate::{
         reason::{DecisionAction, Reason},
     },
     rules::{
-        derived,
+        bindings::derived,
         expr::{HostLookup, Value, Variables},
         response::Response,
     },

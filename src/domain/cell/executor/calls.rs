@@ -8,7 +8,7 @@ use crate::{
     etcd::probe::{evidence::LastKnownState, observation::Observation},
     rules::{
         action::{Call, CallSuccess, ChangeScope},
-        bindings::loss_bounds,
+        bindings::loss_value,
         expr::Value,
         output::SurvivorChoice,
         playbook::{
@@ -166,8 +166,7 @@ impl RunExecutor<'_> {
                 .and_then(|last_known| last_known.reads.last());
             let at = read.map(|(at, _)| ("at", Value::Time(at.0)));
             let last_seen = [("revision", Value::Int(loss.last_seen))].into_iter().chain(at);
-            let added =
-                [("loss", Value::map(loss_bounds(&loss))), ("last_seen", Value::map(last_seen))];
+            let added = [("loss", loss_value(&loss, None)), ("last_seen", Value::map(last_seen))];
             Arc::make_mut(fields).extend(added.map(|(name, value)| (name.into(), value)));
         }
         done

@@ -8,8 +8,7 @@ use crate::{
     etcd::probe::observation::Observation,
     incident::{backoff::Subject, correlation::Signal},
     rules::{
-        bindings::{self, Bindings},
-        derived,
+        bindings::{self, Bindings, derived},
         expr::{EvalError, Value},
         response::{RepairComponent, Response},
     },
@@ -38,7 +37,8 @@ pub fn response_bindings(
     let cluster = [("cluster", Value::str(subject.cluster.as_str()))];
     values.insert("subject".into(), Value::map(labels.chain(cluster)));
     values.insert("cluster".into(), cluster_variable(cell));
-    let signals = signals.iter().map(|signal| (signal.name.as_str(), signal.value(now)));
+    let signals =
+        signals.iter().map(|signal| (signal.name.as_str(), bindings::signal_value(signal, now)));
     values.insert("signals".into(), Value::map(signals));
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
     let open_loss = cell.state.oldest_unacknowledged_loss().is_some();
@@ -91,18 +91,7 @@ pub(in crate::cell) fn add_etcd_variables(
     values: &mut BTreeMap<String, Value>,
     probe: &Observation,
 ) {
-    let mut etcd =
-        bindings::etcd_value(&probe.judgement, probe.survivor.as_deref(), probe.loss.as_ref());
-    if let (Value::Map(fields), Some(certificates)) =
-        (&mut etcd, bindings::certificates_value(&probe.evidence))
-    {
-        Arc::make_mut(fields).insert("certificates".into(), certificates);
-    }
-    if let Value::Map(fields) = &mut etcd {
-        let names = probe.leaderless_voters().into_iter().map(|name| Value::str(name.as_str()));
-        Arc::make_mut(fields).insert("leaderless".into(), Value::list(names.collect()));
-    }
-    values.insert("etcd".into(), etcd);
+    values.insert("etcd".into(), bindings::etcd_value(&probe.judgement, Some(probe)));
     values.insert("hosts".into(), bindings::hosts_value(&probe.evidence));
     derived::add_to(values);
 }

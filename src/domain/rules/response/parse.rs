@@ -11,7 +11,7 @@ use crate::{
         codes,
         definitions::Definitions,
         document::DocumentHeader,
-        expr::{Expr, Schema, Template, Type},
+        expr::{Expr, Schema, Template},
         playbook::{
             escaping::EscapingPolicy,
             model::Arg,
@@ -169,7 +169,7 @@ fn read_response_spec(
     let mut schema = vocabulary::response_schema(names(), labels());
     // Without a valid `about`, allow what any component allows, so that the mistake is reported only once.
     if about.is_none_or(|about| about == RepairComponent::Host) {
-        schema = schema.with("host", Type::Str);
+        schema = vocabulary::with_variables(schema, &["host"], &[]);
     }
     let queries = queries.map_or_default(|node| queries::read(node, &mut schema, sink));
     let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);

@@ -18,6 +18,7 @@ use crate::{
     },
     incident::{backoff::Subject, correlation::Signal},
     rules::{
+        bindings::signal_value,
         expr::Value,
         response::{RepairComponent, Response},
     },
@@ -226,7 +227,7 @@ impl Cell {
         let opens = |chosen: &&Signal| {
             let assumed = signals.iter().map(|signal| {
                 let firing = if signal.name == chosen.name { MANY_ALERTS } else { 0 };
-                (signal.name.as_str(), Signal { firing, ..signal.clone() }.value(now))
+                (signal.name.as_str(), signal_value(&Signal { firing, ..signal.clone() }, now))
             });
             bindings.values.insert("signals".into(), Value::map(assumed));
             response.when.eval_bool(&bindings) != Ok(false)

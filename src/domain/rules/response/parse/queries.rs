@@ -1,10 +1,11 @@
 //! Reads the `queries` of a response.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use crate::rules::{
     codes,
-    expr::{Schema, Syntax, Template, Type},
+    expr::{Schema, Syntax, Template},
+    vocabulary::with_variables,
     yaml::{
         Node,
         read::{DiagnosticSink, MapReader, NamingConvention, text},
@@ -28,8 +29,8 @@ pub(super) fn read(
     // A query must stay the same throughout the grace period, so it may use only variables that do not change.
     let mut constants = schema.clone();
     constants.bindings.retain(|name, _| ["cluster", "subject", "host"].contains(&&**name));
-    let results = pairs.iter().map(|(key, _)| (Arc::from(key.name.as_str()), Type::Double));
-    *schema = schema.with("queries", Type::record_of(results));
+    let names: Vec<_> = pairs.iter().map(|(key, _)| key.name.as_str()).collect();
+    *schema = with_variables(std::mem::take(schema), &["queries"], &names);
     let queries = pairs.into_iter().filter_map(|(key, value)| {
         NamingConvention::Snake.check(&key.name, &key.span, sink);
         Some((key.name.clone(), parse_query(value, &constants, sink)?))

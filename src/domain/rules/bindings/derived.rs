@@ -8,10 +8,10 @@
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use super::{
-    bindings::capabilities_value,
-    expr::{Type, Value},
+    cluster::capabilities_value,
+    record::{extend, list, records},
 };
-use crate::inventory::platform::capabilities_of_stored_layout;
+use crate::{inventory::platform::capabilities_of_stored_layout, rules::expr::Value};
 
 #[cfg(test)]
 mod tests;
@@ -28,44 +28,67 @@ const NEAR_QUOTA_PERCENT: i64 = 80;
 /// apart.
 const SLOW_DISK_MS: [(&str, i64); 2] = [("fsync_ms", 50), ("commit_ms", 100)];
 
-/// The members that a list is chosen from.
-#[derive(Clone, Copy)]
-enum Among {
-    /// The voters, in the order of `etcd.voters`.
-    Voters,
-    /// The members that have a host in the inventory, in name order.
-    Inventory,
-    /// Like `Inventory`, but only while the voters are known.
-    InventoryIfVotersKnown,
+records! {
+    ETCD = fn etcd_fields(etcd: &Readings<'_>, verdict: Option<&str>) {
+        /// The voters that are known to be the leader, normally one. Like every member list except `reachable` and
+        /// `promotable`, it is unknown while `etcd.voters` is.
+        leaders: List(&Str) => etcd.voters(|m| m.is("leader"));
+        /// The voters that are known to follow the leader that has quorum, including that leader.
+        following: List(&Str) => etcd.voters(|m| m.is("follows"));
+        /// The voters that are not in `etcd.following`, including those whose state is unknown.
+        not_following: List(&Str) => etcd.voters(|m| !m.is("follows"));
+        /// The voters that are known to be running.
+        alive: List(&Str) => etcd.voters(|m| m.is("alive"));
+        /// The voters that are known to be down or unreachable.
+        down: List(&Str) => etcd.voters(|m| m.is_not("alive"));
+        /// The voters whose data directory is known to hold data.
+        with_data: List(&Str) => etcd.voters(Member::has_data);
+        /// The voters that are down, still have their data and are not permanently lost.
+        exited: List(&Str) => etcd.voters(|m| m.is_not("alive") && m.has_data() && !m.has("permanence"));
+        /// The voters that are running but known not to follow the leader. It omits a voter whose data was replaced,
+        /// and one that only quorate cannot reach.
+        unresponsive: List(&Str) => etcd.voters(|m| m.is("alive") && m.is_not("follows") && !m.has("replaced"));
+        /// The voters that are proven or attested to be permanently lost.
+        lost: List(&Str) => etcd.voters(|m| m.has("permanence"));
+        /// The voters whose host is off and may be switched on.
+        powered_off: List(&Str) => etcd.voters(|m| m.awaits_power("off"));
+        /// The voters whose host is on but does not answer, and may be switched on again after a power-off.
+        silent: List(&Str) => etcd.voters(|m| m.awaits_power("on"));
+        /// The voters that are not in `etcd.lost`, including those whose state is unknown.
+        not_lost: List(&Str) => etcd.voters(|m| !m.has("permanence"));
+        /// The voters whose database file is at least 45% free, with at least 100 MiB to gain.
+        fragmented: List(&Str) => etcd.voters(Member::is_fragmented);
+        /// The voters that are not worth defragmenting: less than 1 MiB or 5% of the file is free, and the file is not
+        /// near the quota.
+        unfragmented: List(&Str) => etcd.voters(Member::is_unfragmented);
+        /// The voters whose database file is over 80% of the quota.
+        near_quota: List(&Str) => etcd.voters(Member::is_near_quota);
+        /// The voters whose `fsync_ms` is at least 50, or whose `commit_ms` is at least 100.
+        slow_disks: List(&Str) => etcd.voters(Member::has_slow_disk);
+        /// The voters whose `fsync_ms` is below 25, and whose `commit_ms` is below 50.
+        fast_disks: List(&Str) => etcd.voters(Member::has_fast_disk);
+        /// The inventory members whose host quorate could connect to.
+        reachable: List(&Str) => etcd.inventory(Member::is_reachable);
+        /// The inventory members that are learners or are not in the cluster.
+        non_voters: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory(|m| !m.is_voter()));
+        /// The inventory members that are learners and answer on their client port.
+        promotable: List(&Str) => etcd.inventory(|m| m.is("learner") && m.is("serving"));
+        /// The inventory members that could be added now: the member is not a voter or has never started, it is not
+        /// already running in the cluster, its host is reachable, and every other voter is running.
+        joinable: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory(Member::is_joinable));
+        /// Whether the verdict is `healthy` or `degraded`. False if it is unknown, or `single`.
+        operational: Bool => matches!(verdict, Some("healthy" | "degraded"));
+    }
+
+    API = fn api_fields(servers: &[Value]) {
+        /// The hosts of the API servers that are not known to be ready. It omits a server whose node is cordoned, under
+        /// maintenance or being deleted.
+        not_ready: List(&Str) => {
+            let is = |server: &Value, field| server.get(field).and_then(Value::as_bool) == Some(true);
+            list(servers.iter().filter(|it| !is(it, "ready") && !is(it, "kept_away")).map(|it| it.get("host").cloned()))
+        };
+    }
 }
-
-/// Whether a member belongs in a list.
-type Test = fn(&Member<'_>) -> bool;
-
-/// The member lists under `etcd`. The glossary describes each one.
-const LISTS: &[(&str, Among, Test)] = &[
-    ("leaders", Among::Voters, |m| m.is("leader")),
-    ("following", Among::Voters, |m| m.is("follows")),
-    ("not_following", Among::Voters, |m| !m.is("follows")),
-    ("alive", Among::Voters, |m| m.is("alive")),
-    ("down", Among::Voters, |m| m.is_not("alive")),
-    ("with_data", Among::Voters, |m| m.has_data()),
-    ("exited", Among::Voters, |m| m.is_not("alive") && m.has_data() && !m.has("permanence")),
-    ("unresponsive", Among::Voters, |m| m.is("alive") && m.is_not("follows") && !m.has("replaced")),
-    ("lost", Among::Voters, |m| m.has("permanence")),
-    ("not_lost", Among::Voters, |m| !m.has("permanence")),
-    ("powered_off", Among::Voters, |m| m.awaits_power("off")),
-    ("silent", Among::Voters, |m| m.awaits_power("on")),
-    ("fragmented", Among::Voters, |m| m.is_fragmented()),
-    ("unfragmented", Among::Voters, |m| m.is_unfragmented()),
-    ("near_quota", Among::Voters, |m| m.is_near_quota()),
-    ("slow_disks", Among::Voters, |m| m.has_slow_disk()),
-    ("fast_disks", Among::Voters, |m| m.has_fast_disk()),
-    ("reachable", Among::Inventory, |m| m.is_reachable()),
-    ("promotable", Among::Inventory, |m| m.is("learner") && m.is("serving")),
-    ("non_voters", Among::InventoryIfVotersKnown, |m| !m.is_voter()),
-    ("joinable", Among::InventoryIfVotersKnown, |m| m.is_joinable()),
-];
 
 /// The readings that the lists are computed from.
 struct Readings<'v> {
@@ -79,19 +102,15 @@ impl Readings<'_> {
         Member { name, fields: self.members.get(name), cluster: self }
     }
 
-    /// The members that pass `test`, or `None` if the list is unknown.
-    fn list(&self, among: Among, test: Test) -> Option<Value> {
-        let in_inventory = || {
-            let names = self.members.keys().map(|name| &**name);
-            names.filter(|name| self.member(name).host().is_some()).collect()
-        };
-        let names: Vec<&str> = match among {
-            Among::Voters => self.voters.clone()?,
-            Among::Inventory => in_inventory(),
-            Among::InventoryIfVotersKnown => self.voters.is_some().then(in_inventory)?,
-        };
-        let names = names.into_iter().filter(|name| test(&self.member(name)));
-        Some(Value::list(names.map(Value::str).collect()))
+    /// The voters that pass `test`, in the order of `etcd.voters`. `None` while the voters are unknown.
+    fn voters<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Option<Value> {
+        Some(list(self.voters.as_ref()?.iter().copied().filter(|name| test(&self.member(name)))))
+    }
+
+    /// The members that have a host in the inventory and pass `test`, in name order.
+    fn inventory<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Value {
+        let members = self.members.keys().map(|name| self.member(name));
+        list(members.filter(|member| member.host().is_some() && test(member)).map(|it| it.name))
     }
 }
 
@@ -194,20 +213,13 @@ impl Member<'_> {
     }
 }
 
-/// The names and types of the derived fields of `etcd`.
-pub(super) fn etcd_types() -> impl Iterator<Item = (Arc<str>, Type)> {
-    let lists = LISTS.iter().map(|(name, ..)| (Arc::from(*name), Type::list(Type::Str)));
-    lists.chain([(Arc::from("operational"), Type::Bool)])
-}
-
 /// Adds the derived fields to the variables `etcd` and `api`, replacing any earlier values.
 pub(crate) fn add_to(variables: &mut BTreeMap<String, Value>) {
-    let etcd = variables.get("etcd").and_then(|etcd| etcd_fields(etcd, variables.get("hosts")));
-    let api = variables.get("api").and_then(api_fields);
+    let etcd = variables.get("etcd").and_then(|etcd| derive_etcd(etcd, variables.get("hosts")));
+    let api = variables.get("api").and_then(|api| api.get("servers")?.as_list()).map(api_fields);
     for (name, fields) in [("etcd", etcd), ("api", api)] {
-        if let (Some(Value::Map(record)), Some(fields)) = (variables.get_mut(name), fields) {
-            let fields = fields.into_iter().map(|(field, value)| (Arc::from(field), value));
-            Arc::make_mut(record).extend(fields);
+        if let (Some(record), Some(fields)) = (variables.get_mut(name), fields) {
+            extend(record, fields);
         }
     }
 }
@@ -235,21 +247,9 @@ fn add_capabilities(cluster: &Value) -> Option<Value> {
     Some(Value::map(fields))
 }
 
-fn etcd_fields(etcd: &Value, hosts: Option<&Value>) -> Option<Vec<(&'static str, Value)>> {
+fn derive_etcd(etcd: &Value, hosts: Option<&Value>) -> Option<Value> {
     let voters = etcd.get("voters").and_then(Value::as_list);
     let voters = voters.map(|names| names.iter().filter_map(Value::as_str).collect());
     let readings = Readings { members: etcd.get("members")?.as_map()?, voters, hosts };
-    let lists =
-        LISTS.iter().filter_map(|(name, among, test)| Some((*name, readings.list(*among, *test)?)));
-    let verdict = etcd.get("verdict").and_then(Value::as_str);
-    let is_operational = matches!(verdict, Some("healthy" | "degraded"));
-    Some(lists.chain([("operational", Value::Bool(is_operational))]).collect())
-}
-
-fn api_fields(api: &Value) -> Option<Vec<(&'static str, Value)>> {
-    let is = |server: &Value, field| server.get(field).and_then(Value::as_bool) == Some(true);
-    let servers = api.get("servers")?.as_list()?.iter();
-    let servers = servers.filter(|server| !is(server, "ready") && !is(server, "kept_away"));
-    let hosts = servers.filter_map(|server| server.get("host").cloned());
-    Some(vec![("not_ready", Value::list(hosts.collect()))])
+    Some(etcd_fields(&readings, etcd.get("verdict").and_then(Value::as_str)))
 }

@@ -23,7 +23,7 @@ fn etcd(voters: &Json, members: &Json) -> Json {
 fn lists_of(is_voter: bool, member: &Json) -> String {
     let voters = if is_voter { json!(["a", "m"]) } else { json!(["a"]) };
     let etcd = etcd(&voters, &json!({"a": {"alive": true}, "m": member}));
-    let names = LISTS.iter().map(|(name, ..)| *name);
+    let names = ETCD.iter().map(|field| field.name).filter(|name| *name != "operational");
     let names = names.filter(|name| etcd[name].as_array().unwrap().contains(&json!("m")));
     names.collect::<Vec<_>>().join(" ")
 }
@@ -87,7 +87,7 @@ fn non_voters_are_classified() {
         (json!({"host": "up"}), "reachable non_voters joinable"),
         (json!({"host": "up", "started": true, "alive": true}), "reachable non_voters"),
         (json!({"host": "off"}), "non_voters"),
-        (json!({"host": "off", "learner": true, "serving": true}), "promotable non_voters"),
+        (json!({"host": "off", "learner": true, "serving": true}), "non_voters promotable"),
         (json!({"host": "off", "learner": true, "serving": false}), "non_voters"),
         (json!({"host": "", "learner": true, "serving": true}), ""),
     ] {
@@ -144,7 +144,7 @@ fn joining_needs_every_other_voter() {
 #[test]
 fn unknown_voters_make_lists_unknown() {
     let etcd = etcd(&Json::Null, &json!({"m": {"host": "up", "alive": true}}));
-    let names = LISTS.iter().map(|(name, ..)| *name);
+    let names = ETCD.iter().map(|field| field.name).filter(|name| *name != "operational");
     let known: Vec<_> = names.filter(|name| etcd.get(name).is_some()).collect();
     assert_eq!(known, ["reachable", "promotable"]);
 }
