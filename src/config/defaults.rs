@@ -3,9 +3,9 @@
 //! The defaults are merged into an entry's YAML before it is read, so the readers do not know about them. The grammar
 //! determines which keys exist, which exclude each other, and which hold a path on this machine.
 
-use std::{borrow::Cow, path::Path};
+use std::borrow::Cow;
 
-use super::{grammar::grammar, keys::forms::is_local_path};
+use super::{grammar::grammar, values::forms::is_local_path};
 use quorate_domain::rules::{
     codes,
     diagnostic::{Diagnostic, line_and_column},
@@ -47,19 +47,13 @@ pub(super) struct ClusterDefaults<'t> {
 impl<'t> ClusterDefaults<'t> {
     /// Reads `cluster_defaults` and checks its keys. The values are checked later, as part of each cluster that
     /// inherits them.
-    pub(super) fn read(node: &Node, folder: &Path, sink: &mut DiagnosticSink<'t>) -> Option<Self> {
+    pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'t>) -> Option<Self> {
         MapReader::of(node, sink)?;
         let (grammar, mut node) = (grammar(), node.clone());
         let ValueSchema::Keys(keys) = resolve_form(&grammar, CLUSTER_FORM) else { return None };
         let keys =
             keys.iter().cloned().chain([form::optional_key(HOST_KEY, HOST_FORM.clone(), "")]);
-        sanitize_defaults(
-            &mut node,
-            &ValueSchema::Keys(keys.collect()),
-            "",
-            (&grammar, folder),
-            sink,
-        );
+        sanitize_defaults(&mut node, &ValueSchema::Keys(keys.collect()), "", &grammar, sink);
         Some(Self { node, grammar, file: sink.file(), text: sink.text() })
     }
 
@@ -76,20 +70,20 @@ impl<'t> ClusterDefaults<'t> {
     /// in the file that contains the value: the cluster file, or the main file if the value is inherited.
     pub(super) fn apply_to_cluster_file<T>(
         &self,
-        (name, text): (&str, &str),
+        file: &DiagnosticSink<'_>,
         mut root: Node,
         read: impl FnOnce(&Node, &mut DiagnosticSink<'_>) -> T,
     ) -> (T, Vec<Diagnostic>) {
         // A `DiagnosticSink` can report positions in only one text, but a problem may be in either file. So give it the
         // cluster file followed by the main file, which has the defaults.
-        let (both, offset) = (format!("{text}\n{}", self.text), text.len() + 1);
+        let (both, offset) = (format!("{}\n{}", file.text(), self.text), file.text().len() + 1);
         let mut shared = self.node.clone();
         shift_spans(&mut shared, offset);
         match child_mut(&mut root, "clusters") {
             Some(list) => children_mut(list).for_each(|entry| self.fill_entry(entry, &shared)),
             None => self.fill_entry(&mut root, &shared),
         }
-        let mut sink = DiagnosticSink::new(name, &both);
+        let mut sink = DiagnosticSink::new(file.file(), &both).in_folder(file.folder());
         let value = read(&root, &mut sink);
         let mut found = sink.finish();
         for one in found.iter_mut().filter(|one| one.span.start >= offset) {
@@ -154,7 +148,7 @@ fn sanitize_defaults(
     node: &mut Node,
     form: &ValueSchema,
     prefix: &str,
-    (grammar, folder): (&FileSchema, &Path),
+    grammar: &FileSchema,
     sink: &mut DiagnosticSink<'_>,
 ) {
     match (resolve_form(grammar, form), &mut node.kind) {
@@ -173,7 +167,7 @@ fn sanitize_defaults(
                 report_unknown_key(key, &keys.iter().map(|spec| spec.name).collect::<Vec<_>>(), sink);
                 return false;
             };
-            sanitize_defaults(value, &spec.form, &format!("{path}."), (grammar, folder), sink);
+            sanitize_defaults(value, &spec.form, &format!("{path}."), grammar, sink);
             true
         }),
         (ValueSchema::Either(forms), YamlValue::Map(_)) => {
@@ -181,19 +175,19 @@ fn sanitize_defaults(
                 matches!(form, ValueSchema::Keys(keys) if keys.iter().any(|key| node.get(key.name).is_some()))
             };
             if let Some(form) = forms.iter().find(is_meant) {
-                sanitize_defaults(node, form, prefix, (grammar, folder), sink);
+                sanitize_defaults(node, form, prefix, grammar, sink);
             }
         }
         (ValueSchema::Map(_, form), YamlValue::Map(pairs)) => {
             for (_, value) in pairs {
-                sanitize_defaults(value, form, prefix, (grammar, folder), sink);
+                sanitize_defaults(value, form, prefix, grammar, sink);
             }
         }
         (ValueSchema::Keys(_), _) => sink.report_wrong_type(node, "a map"),
         (form, YamlValue::Scalar(ScalarValue::Str(path), _))
             if is_local_path(form) && !path.is_empty() =>
         {
-            if let Ok(absolute) = std::path::absolute(folder.join(&*path)) {
+            if let Ok(absolute) = std::path::absolute(sink.folder().join(&*path)) {
                 *path = absolute.display().to_string();
             }
         }

@@ -2,10 +2,9 @@
 
 use super::{
     inventory::{cluster, endpoint, etcd, hosts, power, service},
-    keys::Keys as _,
     server::root::RootKeys,
 };
-use quorate_domain::rules::form::FileSchema;
+use quorate_domain::rules::{form::FileSchema, keys::Keys as _};
 
 /// The grammar of a configuration file.
 pub fn grammar() -> FileSchema {

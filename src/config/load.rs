@@ -10,18 +10,15 @@ use super::{
         self, ParsedInventory,
         shared::{ClusterReadContext, UnusableClusters},
     },
-    keys::Keys as _,
     lints::local_checks::CertificateCache,
     server::{postgres, root::RootKeys},
-    values::{
-        dns::DnsResolver,
-        field::{BaseDir, canonicalize_existing},
-    },
+    values::{dns::DnsResolver, field::canonicalize_existing},
 };
 use quorate_domain::rules::{
     codes,
     diagnostic::Diagnostic,
     has_errors,
+    keys::Keys as _,
     yaml::{Node, read::DiagnosticSink},
 };
 
@@ -135,15 +132,14 @@ fn load_despite_errors(
     names: &DnsResolver,
     leniency: Leniency<'_>,
 ) -> Loaded {
-    let mut sink = DiagnosticSink::new(file, source);
+    let mut sink = DiagnosticSink::new(file, source).in_folder(folder);
     let root = files::parse_single_document(&mut sink, "a configuration");
     let mut config = Config::without_file(folder);
     let rules_named = root.as_ref().is_some_and(|root| root.get("rules").is_some());
     let mut inventory = ParsedInventory::default();
     match &root {
         Some(root) => {
-            inventory =
-                read_root(root, (&BaseDir(folder), names, leniency), &mut config, &mut sink);
+            inventory = read_root(root, names, leniency, &mut config, &mut sink);
         }
         None if sink.error_count() > 0 => {} // a syntax error, already reported
         // A partly written file can be empty. Treating it as all defaults would drop the tokens and clusters.
@@ -173,17 +169,16 @@ fn load_despite_errors(
 
 fn read_root<'t>(
     root: &Node,
-    (folder, names, (retained, unusable)): (&BaseDir<'_>, &DnsResolver, Leniency<'_>),
+    names: &DnsResolver,
+    (retained, unusable): Leniency<'_>,
     config: &mut Config,
     sink: &mut DiagnosticSink<'t>,
 ) -> ParsedInventory<'t> {
-    let Some(keys) = RootKeys::read(root, folder, sink) else { return ParsedInventory::default() };
-    *config = keys.settings(root, folder, sink);
-    let defaults =
-        keys.cluster_defaults.and_then(|node| ClusterDefaults::read(node, folder.0, sink));
+    let Some(keys) = RootKeys::read(root, sink) else { return ParsedInventory::default() };
+    *config = keys.settings(root, sink);
+    let defaults = keys.cluster_defaults.and_then(|node| ClusterDefaults::read(node, sink));
     let shared = ClusterReadContext {
-        folder,
-        config_dir: folder.0,
+        config_dir: sink.folder(),
         control_targets: Some(&keys.control_targets.unwrap_or_default()),
         probe_timeout: config.poll.timeout,
         names,

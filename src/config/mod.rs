@@ -18,7 +18,8 @@ use quorate_http::{
 };
 use quorate_targets::monitoring::notify::Channel;
 
-use self::{keys::Keys as _, server::root::RootKeys};
+use self::server::root::RootKeys;
+use quorate_domain::rules::keys::Keys as _;
 
 mod agent;
 pub(crate) mod builtin;
@@ -28,7 +29,6 @@ pub(crate) mod draft;
 pub(crate) mod files;
 mod grammar;
 mod inventory;
-mod keys;
 mod lints;
 mod load;
 mod open;

@@ -10,9 +10,9 @@ use super::{
     schedule::{self, Schedule},
     shared::ClusterReadContext,
 };
-use crate::config::{
-    keys::{Keys as _, keys, require},
-    values::field::host_of,
+use crate::config::values::{
+    field::host_of,
+    forms::{NAME, NAME_PATTERN},
 };
 use quorate_domain::{
     alert::labels::Matchers,
@@ -26,6 +26,7 @@ use quorate_domain::{
     rules::{
         codes, entry,
         form::ValueSchema,
+        keys::{Keys as _, keys, require},
         yaml::{
             Node,
             read::{DiagnosticSink, NamingConvention, first_line_span},
@@ -46,7 +47,7 @@ keys! {
         shard: Option<String> = optional(parsed(NAME, read_kebab_name)).documented_default(DEFAULT_SHARD);
         /// `observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without
         /// approval, within `loss_budget`.
-        mode: Mode = or(OneOf(&Mode::ALL, Mode::label), "propose");
+        mode: Mode = or(one_of(Mode::ALL, Mode::label), "propose");
         /// The exceptions to `mode`, by playbook and node. The first entry that matches a run decides. It has no effect
         /// in `observe` mode.
         policy: Option<Vec<PolicyEntry>> =
@@ -63,14 +64,14 @@ keys! {
         /// The cluster's hosts, by name. Required with `etcd.members`, except with layout `statefulset`, which has no
         /// hosts.
         hosts: Option<&'n Node> =
-            optional(Unread(|| ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host")))));
+            optional(|| ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host"))));
         /// How hosts with `transport: ssh` are reached.
         ssh: SshSettings = section();
         /// Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).
         agent: &'static str = or(["installed", "push"].as_slice(), "installed");
         /// Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`,
         /// where it is the cluster that runs the etcd pods.
-        kubernetes: Option<&'n Node> = optional(Unread(KubernetesKeys::schema));
+        kubernetes: Option<&'n Node> = optional(KubernetesKeys::schema);
         /// The limits on nodes that quorate cordons, taints, drains or deletes without approval.
         disruption_budget: Option<DisruptionBudget> =
             optional(parsed(entry::disruption_budget_schema, |node, sink| Some(entry::disruption_budget(node, sink))));
@@ -83,7 +84,7 @@ keys! {
         maintenance: Option<Vec<Window>> = optional(List(maintenance::WINDOW));
         /// Playbooks to run periodically, each with its interval. A scheduled playbook may only read, or maintain
         /// etcd's database as `etcd-defragment` does.
-        schedule: Option<Schedule> = optional(parsed_in(schedule::schema, schedule::read));
+        schedule: Option<Schedule> = optional(parsed(schedule::schema, schedule::read));
     }
 }
 
@@ -121,7 +122,7 @@ fn read_entry(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Cluster, Range<usize>)> {
     let errors = sink.error_count();
-    let keys = ClusterKeys::read(node, shared.folder, sink)?;
+    let keys = ClusterKeys::read(node, sink)?;
     if !shared.alone {
         require(node, "match", sink);
     }
@@ -227,7 +228,7 @@ fn read_infrastructure(
         require(node, "hosts", sink);
     }
     let hosts_at = keys.hosts.filter(|_| !has_pods);
-    let section = keys.kubernetes.and_then(|node| kubernetes::read(node, shared.folder, sink));
+    let section = keys.kubernetes.and_then(|node| kubernetes::read(node, sink));
     let kubernetes::KubernetesSection {
         way,
         management,
@@ -237,8 +238,7 @@ fn read_infrastructure(
         template_at,
     } = section.unwrap_or_default();
     let (ssh, push) = (&keys.ssh, keys.agent == "push");
-    let ways =
-        hosts::HostAccessSettings { ssh, push, kubernetes: way.as_ref(), folder: shared.folder };
+    let ways = hosts::HostAccessSettings { ssh, push, kubernetes: way.as_ref() };
     reject_empty_entry(node, sink);
     if let Some(node) = template_at.filter(|_| has_pods) {
         let message = "`nodes` does not apply to layout `statefulset`";

@@ -1,18 +1,15 @@
 //! Reads `kubernetes.conditions`: the remedy for each node condition.
 
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{Described as _, Either, Form as _, OneOf},
-        keys,
-    },
-    values::field::BaseDir,
-};
 use quorate_domain::{
     node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy, bad_status},
     rules::{
         codes,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{Either, Form, one_of},
+            keys,
+        },
         yaml::{
             Node, ScalarValue, YamlValue,
             read::{DiagnosticSink, MapReader, read_keyword},
@@ -23,7 +20,9 @@ use quorate_domain::{
 /// The statuses that can be a problem. `Unknown` never is.
 const STATUSES: &[&str] = &["True", "False"];
 
-const REMEDY: OneOf<Remedy> = OneOf(&Remedy::ALL, Remedy::label);
+fn remedy() -> impl for<'n> Form<'n, Value = Remedy> {
+    one_of(Remedy::ALL, Remedy::label)
+}
 
 keys! {
     struct ConditionKeys {
@@ -31,19 +30,15 @@ keys! {
         /// otherwise to `True`.
         status: Option<bool> = optional(parsed(Either(STATUSES, BOOL), read_status));
         /// What to do about the problem. `reboot` and `replace` drain the node first.
-        remedy: Option<Remedy> = required(REMEDY);
+        remedy: Option<Remedy> = required(remedy());
     }
 }
 
 pub(super) fn schema() -> ValueSchema {
-    ValueSchema::map(Either(REMEDY, ConditionKeys::schema).schema())
+    ValueSchema::map(Either(remedy(), ConditionKeys::schema).schema())
 }
 
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<ConditionTable> {
+pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ConditionTable> {
     let (mut table, mut fields) = (ConditionTable::default(), MapReader::of(node, sink)?);
     for (key, value) in fields.take_remaining() {
         if key.name == "Ready" {
@@ -54,7 +49,7 @@ pub(super) fn read(
             let (message, help) =
                 ("condition types are case-sensitive", format!("did you mean `{known}`?"));
             sink.add_help(&codes::BAD_NAME, &key.span, message, help);
-        } else if let Some(entry) = read_entry(value, bad_status(&key.name), folder, sink) {
+        } else if let Some(entry) = read_entry(value, bad_status(&key.name), sink) {
             table.0.insert(key.name.clone(), entry);
         }
     }
@@ -67,17 +62,16 @@ fn misspelt_default(name: &str) -> Option<&'static str> {
     known.find(|known| *known != name && known.eq_ignore_ascii_case(name))
 }
 
-/// Reads `REMEDY` or `{status: STATUS, remedy: REMEDY}`.
+/// Reads `remedy()` or `{status: STATUS, remedy: remedy()}`.
 fn read_entry(
     node: &Node,
     default_status: bool,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(bool, Remedy)> {
     if !matches!(node.kind, YamlValue::Map(_)) {
-        return Some((default_status, REMEDY.read(node, folder, sink)?));
+        return Some((default_status, remedy().read(node, sink)?));
     }
-    let keys = ConditionKeys::read(node, folder, sink)?;
+    let keys = ConditionKeys::read(node, sink)?;
     node.get("status").map_or(Some(default_status), |_| keys.status).zip(keys.remedy)
 }
 
@@ -96,7 +90,7 @@ mod tests {
     fn read_table(text: &str) -> (Vec<(bool, Remedy)>, Vec<&'static str>) {
         let mut sink = DiagnosticSink::new("clusters.yaml", text);
         let root = crate::config::files::parse_single_document(&mut sink, "a test").unwrap();
-        let table = read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
+        let table = read(&root, &mut sink).unwrap();
         (table.0.into_values().collect(), sink.finish().iter().map(|one| one.id).collect())
     }
 

@@ -5,19 +5,19 @@ use super::{
     shared::ClusterReadContext,
 };
 use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{FILE, Form as _, List, URL},
-        keys,
-    },
     server::listener::BasicAuthKeys,
-    values::field::BaseDir,
+    values::forms::{FILE, URL},
 };
 use quorate_domain::{
     alert::labels::Matchers,
     inventory::{Credentials, Endpoint},
     rules::{
         codes,
+        keys::{
+            Keys as _,
+            forms::{Form as _, List},
+            keys,
+        },
         response::parse::matchers,
         yaml::{
             Node, YamlValue,
@@ -40,7 +40,7 @@ keys! {
         /// The base URL of its API.
         url: Option<&'n Node> = alternative(Unread(URL));
         /// The base URL of each instance of an HA set.
-        urls: Option<&'n Node> = alternative(Unread(NonEmpty(URL)));
+        urls: Option<&'n Node> = alternative(NonEmpty(URL));
         /// Declares that no route leads to quorate's webhook. The alerts that quorate reads every minute then count as
         /// delivered, and no heartbeat is expected.
         poll_only: bool = or(BOOL, false);
@@ -49,9 +49,9 @@ keys! {
 
     pub(in crate::config) struct EndpointKeys<'n> {
         /// A private CA, and a client certificate for mutual TLS. Without it, the system's CAs are trusted.
-        tls: Option<&'n Node> = optional(Unread(ClientTlsKeys::schema));
+        tls: Option<&'n Node> = optional(ClientTlsKeys::schema);
         /// The credentials that quorate sends to this server.
-        auth: Option<Credentials> = optional(parsed_in(CredentialKeys::schema, read_credentials));
+        auth: Option<Credentials> = optional(parsed(CredentialKeys::schema, read_credentials));
         /// The tenant in Mimir or Cortex; sent as `X-Scope-OrgID`.
         tenant_id: Option<String> = optional(parsed(TEXT, read_tenant_id));
     }
@@ -60,7 +60,7 @@ keys! {
         /// The file that contains the bearer token.
         bearer_file: Option<&'n Node> = alternative(Unread(FILE));
         /// HTTP basic authentication.
-        basic: Option<&'n Node> = alternative(Unread(BasicAuthKeys::schema));
+        basic: Option<&'n Node> = alternative(BasicAuthKeys::schema);
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) fn read_prometheus(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Endpoint> {
-    let PrometheusKeys { url, selector, common } = PrometheusKeys::read(node, shared.folder, sink)?;
+    let PrometheusKeys { url, selector, common } = PrometheusKeys::read(node, sink)?;
     let endpoint = common.into_endpoint(shared, sink);
     Some(Endpoint { url: url?, selector, ..endpoint })
 }
@@ -80,11 +80,11 @@ pub(super) fn read_alertmanager(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Endpoint, bool)> {
-    let keys = AlertmanagerKeys::read(node, shared.folder, sink)?;
+    let keys = AlertmanagerKeys::read(node, sink)?;
     let is_empty = |list: &Node| matches!(&list.kind, YamlValue::Seq(items) if items.is_empty());
     let urls = match (keys.url, keys.urls) {
-        (Some(one), None) => URL.read(one, shared.folder, sink).map(|url| vec![url]),
-        (None, Some(several)) if !is_empty(several) => List(URL).read(several, shared.folder, sink),
+        (Some(one), None) => URL.read(one, sink).map(|url| vec![url]),
+        (None, Some(several)) if !is_empty(several) => List(URL).read(several, sink),
         _ => {
             let message = "set either `url`, or `urls` with at least one URL";
             sink.add(&codes::MISSING_KEY, &first_line_span(sink.text(), &node.span), message);
@@ -123,17 +123,13 @@ fn read_selector(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Matchers>
     Some(selector)
 }
 
-fn read_credentials(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Credentials> {
+fn read_credentials(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Credentials> {
     let errors = sink.error_count();
-    let keys = CredentialKeys::read(node, folder, sink)?;
+    let keys = CredentialKeys::read(node, sink)?;
     match (keys.bearer_file, keys.basic) {
-        (Some(file), None) => FILE.read(file, folder, sink).map(Credentials::Bearer),
+        (Some(file), None) => FILE.read(file, sink).map(Credentials::Bearer),
         (None, Some(node)) => {
-            let keys = BasicAuthKeys::read(node, folder, sink)?;
+            let keys = BasicAuthKeys::read(node, sink)?;
             Some(Credentials::Basic(keys.username?, keys.password_file?))
         }
         _ if sink.error_count() > errors => None,

@@ -14,10 +14,10 @@ use super::{
     stateful_set,
 };
 use crate::config::{
-    keys::{Keys as _, keys, require},
     lints::local_checks,
     values::{
-        field::{BaseDir, read_factor, read_host_path},
+        field::{read_factor, read_host_path},
+        forms::{ADDRESS, FILE, HOST_PATH, NAME, PORT},
         resolve_path::resolve_paths,
     },
 };
@@ -30,6 +30,7 @@ use quorate_domain::{
     rules::{
         codes,
         form::ValueSchema,
+        keys::{Keys as _, keys, require},
         vocabulary::LAYOUTS,
         yaml::{
             Node,
@@ -49,10 +50,10 @@ keys! {
         /// How the members are deployed. Required with `members`, and each member's `service` must match it.
         layout: Option<&'n Node> = optional(Unread(LAYOUTS));
         /// All members of the etcd cluster.
-        members: Option<&'n Node> = alternative(Unread(NonEmpty(part("member"))));
+        members: Option<&'n Node> = alternative(NonEmpty(part("member")));
         /// Client URLs of members or of a load balancer. quorate reads the members from etcd and uses only its API, so
         /// `data_dir`, `wal_dir`, `service`, `args` and `tools` do not apply.
-        endpoints: Option<&'n Node> = alternative(Unread(NonEmpty(ADDRESS)));
+        endpoints: Option<&'n Node> = alternative(NonEmpty(ADDRESS));
         /// With `endpoints`, the platform whose manual recovery procedure `quorate why` links to.
         distribution: Option<&'static str> = optional(DISTRIBUTIONS);
         /// With `endpoints`, the port on which Prometheus scrapes the members. Defaults to their client port.
@@ -67,7 +68,7 @@ keys! {
         /// receives them through `drop_in` (the default) or a file. Not supported for pods.
         args: Option<&'n Node> = optional(part("args"));
         /// TLS settings for quorate's connections to the members.
-        tls: Option<&'n Node> = optional(Unread(ClientTlsKeys::schema));
+        tls: Option<&'n Node> = optional(ClientTlsKeys::schema);
         /// Credentials for etcd, if it uses password authentication.
         auth: Option<AuthKeys> = optional(nested());
         /// Programs on the members' hosts.
@@ -147,7 +148,7 @@ keys! {
         /// Backups older than this are deleted, except for the newest one.
         max_age: Option<Duration> = optional(BACKUP_AGE_RANGE);
         /// An S3-compatible bucket to which `etcd-backup` uploads each verified backup.
-        s3: Option<&'n Node> = optional(Unread(S3Keys::schema));
+        s3: Option<&'n Node> = optional(S3Keys::schema);
     }
 }
 
@@ -158,7 +159,7 @@ pub(in crate::config) fn read(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Etcd> {
-    let keys = EtcdKeys::read(node, shared.folder, sink)?;
+    let keys = EtcdKeys::read(node, sink)?;
     let discovery = discovery::read(node, &keys, sink).map(Box::new);
     let tls = keys.tls.and_then(|node| read_tls(node, shared, sink));
     let auth = keys.auth.as_ref().and_then(|it| {
@@ -167,8 +168,7 @@ pub(in crate::config) fn read(
     let allow = keys.allow.iter().flatten().map(|risk| (*risk).to_owned()).collect();
     let write_rate_max = keys.write_rate_max.map(u64::from);
     if discovery.is_some() {
-        let mut backups =
-            read_backups(keys.backups, shared.backups_root.join(cluster), shared.folder, sink);
+        let mut backups = read_backups(keys.backups, shared.backups_root.join(cluster), sink);
         backups.journal_dir = Some(shared.store.to_owned());
         return Some(Etcd {
             discovery,
@@ -190,7 +190,7 @@ pub(in crate::config) fn read(
         sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one member");
     }
     let read = items.iter().filter_map(|item| {
-        let member = read_member(item, &keys, hosts, shared.folder, sink)?;
+        let member = read_member(item, &keys, hosts, sink)?;
         let machine = match &member.service {
             Service::StatefulSet(_) => Transport::Pod(vec![member.name.to_string()]),
             Service::Command(_)
@@ -206,7 +206,7 @@ pub(in crate::config) fn read(
     }
     stateful_set::check_members_are_pods(&members, listed, sink);
     let tools = tool_paths(keys.tools, &members);
-    let backups = read_backups(keys.backups, default_backup_dir(&members), shared.folder, sink);
+    let backups = read_backups(keys.backups, default_backup_dir(&members), sink);
     Some(Etcd { members, discovery, tls, auth, tools, write_rate_max, backups, allow })
 }
 
@@ -261,10 +261,9 @@ fn read_member(
     node: &Node,
     common: &EtcdKeys<'_>,
     hosts: &BTreeMap<HostName, Host>,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Member> {
-    let keys = MemberKeys::read(node, folder, sink)?;
+    let keys = MemberKeys::read(node, sink)?;
     let (data_dir, service) = (keys.data_dir.or(common.data_dir), keys.service.or(common.service));
     // A pod acts as its own host.
     let is_pod = service.is_some_and(|service| service.get("statefulset").is_some());
@@ -289,7 +288,7 @@ fn read_member(
     let wal_dir =
         keys.wal_dir.or(common.wal_dir).and_then(|node| read_host_path(node, &name, sink));
     let args = keys.args.or(common.args);
-    let service = service.and_then(|node| read_service(node, args, &name, folder, sink));
+    let service = service.and_then(|node| read_service(node, args, &name, sink));
     Some(Member {
         name: MemberName::from(name),
         client: keys.client?,
@@ -371,8 +370,7 @@ pub(in crate::config) fn read_tls(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Tls> {
-    let ClientTlsKeys { ca_file, cert_file, key_file } =
-        ClientTlsKeys::read(node, shared.folder, sink)?;
+    let ClientTlsKeys { ca_file, cert_file, key_file } = ClientTlsKeys::read(node, sink)?;
     if node.get("cert_file").is_some() != node.get("key_file").is_some() {
         let at = first_line_span(sink.text(), &node.span);
         sink.add(&codes::MISSING_KEY, &at, "`cert_file` and `key_file` must be set together");
@@ -413,7 +411,6 @@ fn default_backup_dir(members: &[Member]) -> PathBuf {
 fn read_backups(
     keys: BackupKeys<'_>,
     default_dir: PathBuf,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Backups {
     let mut backups = Backups {
@@ -422,6 +419,6 @@ fn read_backups(
         max_age: keys.max_age,
         ..Backups::defaults_for_dir(keys.dir.unwrap_or(default_dir))
     };
-    backups.s3 = keys.s3.and_then(|node| s3::read(node, &backups, folder, sink)).map(Box::new);
+    backups.s3 = keys.s3.and_then(|node| s3::read(node, &backups, sink)).map(Box::new);
     backups
 }

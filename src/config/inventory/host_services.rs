@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use super::service::{SYSTEMD_UNIT, read_unit_name};
-use crate::config::{
-    keys::forms::{Described as _, Either, HOST_PATH, Parsed, parsed},
-    values::field::read_host_path,
-};
+use crate::config::values::{field::read_host_path, forms::HOST_PATH};
 use quorate_domain::{
     base::id::HostName,
     host::{API_SERVER, KUBELET, RUNTIME},
@@ -14,6 +11,7 @@ use quorate_domain::{
     rules::{
         codes,
         form::ValueSchema,
+        keys::forms::{Either, Form as _, Parsed, parsed},
         yaml::{
             Node,
             read::{DiagnosticSink, MapReader, NamingConvention},

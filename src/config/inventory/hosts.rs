@@ -9,13 +9,9 @@ use super::{
     host_services::{self, HostServiceMap},
     power::{self, Placeholders},
 };
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{List, NonEmpty, Parsed, TEXT, parsed},
-        keys, require,
-    },
-    values::field::{BaseDir, check_name, require_absolute_program},
+use crate::config::values::{
+    field::{check_name, require_absolute_program},
+    forms::FILE,
 };
 use quorate_domain::{
     base::id::HostName,
@@ -24,6 +20,11 @@ use quorate_domain::{
     rules::{
         codes,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{List, NonEmpty, Parsed, TEXT, parsed},
+            keys, require,
+        },
         yaml::{
             Node, YamlValue,
             read::{DiagnosticSink, MapReader, list, read_keyword, read_string_list, text},
@@ -94,7 +95,7 @@ keys! {
         /// How quorate reaches the host. `local` is the machine on which quorate runs. Required unless the host has
         /// `power` and no etcd member.
         transport: Option<&'n Node> =
-            optional(Unread(Either(HOST_TRANSPORTS, Either(HostCommandKeys::schema, HostPodChoice::schema))));
+            optional(Either(HOST_TRANSPORTS, Either(HostCommandKeys::schema, HostPodChoice::schema)));
         /// The host's IP address or DNS name. Required for SSH and for control plane hosts.
         address: Option<String> = optional(parsed(SHELL_SAFE_WORD, read_address));
         /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
@@ -142,7 +143,7 @@ keys! {
         /// How quorate reaches a node. `ssh` connects to its internal IP address, with the cluster's `ssh` settings.
         /// Required unless there is `power`, which suffices for fencing.
         transport: Option<&'n Node> =
-            optional(Unread(Either(NODE_TRANSPORTS, Either(NodeCommandKeys::schema, NodePodChoice::schema))));
+            optional(Either(NODE_TRANSPORTS, Either(NodeCommandKeys::schema, NodePodChoice::schema)));
         /// For SSH, a prefix for the agent's command, such as `[sudo, -n]`.
         r#become: Option<Vec<String>> = optional(AGENT_PREFIX);
         /// For SSH, the path of the quorate binary on the nodes.
@@ -217,7 +218,6 @@ pub(in crate::config) struct HostAccessSettings<'n> {
     /// installed one is configured.
     pub(in crate::config) push: bool,
     pub(in crate::config) kubernetes: Option<&'n Kubernetes>,
-    pub(in crate::config) folder: &'n BaseDir<'n>,
 }
 
 pub(in crate::config) fn read(
@@ -252,10 +252,9 @@ fn read_host(
     ways: &HostAccessSettings<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Host> {
-    let keys = HostKeys::read(node, ways.folder, sink)?;
+    let keys = HostKeys::read(node, sink)?;
     let HostKeys { address, zone, provider_id, control_plane, .. } = keys;
-    let power =
-        keys.power.and_then(|node| power::read(node, Placeholders::Refused, ways.folder, sink));
+    let power = keys.power.and_then(|node| power::read(node, Placeholders::Refused, sink));
     if keys.power.is_none() {
         require(node, "transport", sink);
     }
@@ -276,10 +275,10 @@ fn read_host(
     let transport = match keys.transport {
         None => keys.power.map(|_| Transport::NONE)?,
         Some(node) if node.get("command").is_some() => {
-            Transport::Agent(HostCommandKeys::read(node, ways.folder, sink)?.command?)
+            Transport::Agent(HostCommandKeys::read(node, sink)?.command?)
         }
         Some(node) if node.get("pod").is_some() => {
-            let pod = HostPodChoice::read(node, ways.folder, sink)?.pod?;
+            let pod = HostPodChoice::read(node, sink)?.pod?;
             ways.pod_transport(&pod.pods, pod.node.as_deref().unwrap_or(name), node, sink)?
         }
         Some(word) => match read_keyword(word, HOST_TRANSPORTS, sink)? {
@@ -298,19 +297,18 @@ pub(super) fn read_node_template(
     ways: &HostAccessSettings<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Host, BTreeMap<String, Power>)> {
-    let keys = NodeTemplateKeys::read(node, ways.folder, sink)?;
-    let (power, by_node) =
-        keys.power.map_or_default(|node| power::by_node::read(node, ways.folder, sink));
+    let keys = NodeTemplateKeys::read(node, sink)?;
+    let (power, by_node) = keys.power.map_or_default(|node| power::by_node::read(node, sink));
     if keys.power.is_none() {
         require(node, "transport", sink);
     }
     let transport = match keys.transport {
         None => keys.power.map(|_| Transport::NONE)?,
         Some(node) if node.get("command").is_some() => {
-            Transport::Agent(NodeCommandKeys::read(node, ways.folder, sink)?.command?)
+            Transport::Agent(NodeCommandKeys::read(node, sink)?.command?)
         }
         Some(node) if node.get("pod").is_some() => {
-            let pods = NodePodChoice::read(node, ways.folder, sink)?.pod?;
+            let pods = NodePodChoice::read(node, sink)?.pod?;
             ways.pod_transport(&pods, NAME_PLACEHOLDER, node, sink)?
         }
         Some(word) => {
@@ -405,8 +403,6 @@ pub(super) fn stateful_set_hosts(
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
     use quorate_domain::rules::yaml::read::DiagnosticSink;
 
@@ -421,13 +417,12 @@ mod tests {
         push: bool,
     ) -> (Vec<Transport>, Vec<String>) {
         let text = format!("hosts: {hosts}\nssh: {ssh}\n");
-        let mut sink = DiagnosticSink::new("clusters.yaml", &text);
+        let mut sink = DiagnosticSink::new("/clusters.yaml", &text);
         let root = crate::config::files::parse_single_document(&mut sink, "a test").unwrap();
-        let folder = BaseDir(Path::new("/"));
-        let ssh = &SshSettings::read(root.get("ssh").unwrap(), &folder, &mut sink).unwrap();
+        let ssh = &SshSettings::read(root.get("ssh").unwrap(), &mut sink).unwrap();
         let hosts = read(
             root.get("hosts").unwrap(),
-            &HostAccessSettings { ssh, push, kubernetes: None, folder: &folder },
+            &HostAccessSettings { ssh, push, kubernetes: None },
             &mut sink,
         );
         let found = sink.finish().into_iter().map(|one| one.message);

@@ -5,19 +5,13 @@ use super::{
     host_services::{self, HostServiceMap},
     hosts::NodeTemplateKeys,
 };
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{FILE, Form as _},
-        keys,
-    },
-    values::field::BaseDir,
-};
+use crate::config::values::forms::{FILE, PORT};
 use quorate_domain::{
     inventory::Kubernetes,
     node::conditions::ConditionTable,
     rules::{
         codes,
+        keys::{Keys as _, forms::Form as _, keys},
         yaml::{
             Node,
             read::{DiagnosticSink, first_line_span},
@@ -33,13 +27,13 @@ keys! {
         api_port: Option<u32> = optional(PORT);
         /// How to reach the worker nodes that `hosts` does not list. If omitted, they are repaired through the API
         /// only.
-        nodes: Option<&'n Node> = optional(Unread(NodeTemplateKeys::schema));
+        nodes: Option<&'n Node> = optional(NodeTemplateKeys::schema);
         /// Changes to the default remedies for node conditions, by condition type, such as `KernelDeadlock: replace`.
         /// `Ready` is not allowed.
-        conditions: Option<ConditionTable> = optional(parsed_in(conditions::schema, conditions::read));
+        conditions: Option<ConditionTable> = optional(parsed(conditions::schema, conditions::read));
         /// The management cluster, if Cluster API or Argo CD manages this cluster from another one.
-        management: Option<Kubernetes> = optional(parsed_in(AccessKeys::schema, |node, folder, sink| {
-            read_api_access(AccessKeys::read(node, folder, sink)?, node, folder, sink)
+        management: Option<Kubernetes> = optional(parsed(AccessKeys::schema, |node, sink| {
+            read_api_access(AccessKeys::read(node, sink)?, node, sink)
         }));
         /// The systemd units and static pod manifests for all hosts. Set this if `kubelet`, `runtime`, `api_server`,
         /// `controller_manager` or `scheduler` differs from the kubeadm default.
@@ -71,12 +65,11 @@ pub(super) struct KubernetesSection<'n> {
 
 pub(super) fn read<'n>(
     node: &'n Node,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<KubernetesSection<'n>> {
-    let keys = KubernetesKeys::read(node, folder, sink)?;
+    let keys = KubernetesKeys::read(node, sink)?;
     Some(KubernetesSection {
-        way: read_api_access(keys.access, node, folder, sink),
+        way: read_api_access(keys.access, node, sink),
         api_port: keys.api_port.and_then(|port| u16::try_from(port).ok()),
         management: keys.management,
         services: Some(keys.services.unwrap_or_default()),
@@ -89,14 +82,13 @@ pub(super) fn read<'n>(
 fn read_api_access(
     keys: AccessKeys<'_>,
     map: &Node,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Kubernetes> {
     let (file, context) = (keys.kubeconfig, map.get("context"));
     let way = match (file, context, keys.in_cluster) {
         (None, None, true) => return Some(Kubernetes::InCluster),
         (Some(file), _, false) => {
-            Kubernetes::Kubeconfig { file: FILE.read(file, folder, sink)?, context: keys.context }
+            Kubernetes::Kubeconfig { file: FILE.read(file, sink)?, context: keys.context }
         }
         (Some(_), _, true) | (None, Some(_), true) | (None, _, false) => {
             let message = "expected exactly one of `kubeconfig` and `in_cluster: true`";

@@ -4,20 +4,17 @@ use std::ops::{Range, RangeInclusive};
 
 use jiff::tz::TimeZone;
 
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{Described as _, Either, INTEGER, NonEmpty, Parsed, TEXT, Unread, parsed_in},
-        keys,
-    },
-    values::field::BaseDir,
-};
 use quorate_domain::{
     base::time::Time,
     maintenance::{MINUTES_PER_DAY, RecurringWindow, Window},
     rules::{
         codes,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{Either, Form as _, INTEGER, NonEmpty, Parsed, TEXT, parsed},
+            keys,
+        },
         yaml::{
             Node,
             read::{DiagnosticSink, first_line_span, list, text},
@@ -75,10 +72,9 @@ fn parse_in_range(word: &str, bounds: RangeInclusive<i16>) -> Option<i16> {
 }
 
 pub(super) const WINDOW: Parsed<Window, fn() -> ValueSchema> =
-    parsed_in(|| Either(PeriodKeys::schema, IntervalKeys::schema).schema(), read_window);
+    parsed(|| Either(PeriodKeys::schema, IntervalKeys::schema).schema(), read_window);
 
-const RANGES: Unread<NonEmpty<Either<Parsed<String>, ValueSchema>>> =
-    Unread(NonEmpty(Either(TEXT, INTEGER)));
+const RANGES: NonEmpty<Either<Parsed<String>, ValueSchema>> = NonEmpty(Either(TEXT, INTEGER));
 
 keys! {
     struct PeriodKeys {
@@ -90,9 +86,9 @@ keys! {
 
     struct IntervalKeys<'n> {
         /// Time ranges within a day. Defaults to the whole day.
-        times: Option<&'n Node> = optional(Unread(NonEmpty(TimeOfDayKeys::schema)));
+        times: Option<&'n Node> = optional(NonEmpty(TimeOfDayKeys::schema));
         /// Days of the week, such as `saturday` or `monday:friday`. The week starts on Sunday.
-        weekdays: Option<&'n Node> = optional(Unread(NonEmpty(TEXT)));
+        weekdays: Option<&'n Node> = optional(NonEmpty(TEXT));
         /// Days of the month, such as `1:5`, or `-3:-1` for the last three.
         days_of_month: Option<&'n Node> = optional(RANGES);
         /// Months, such as `january:march` or `1:3`.
@@ -111,11 +107,11 @@ keys! {
     }
 }
 
-fn read_window(node: &Node, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Option<Window> {
+fn read_window(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Window> {
     if node.get("from").is_none() && node.get("to").is_none() {
-        return Some(Window::Recurring(Box::new(read_interval(node, folder, sink)?)));
+        return Some(Window::Recurring(Box::new(read_interval(node, sink)?)));
     }
-    let PeriodKeys { from, to } = PeriodKeys::read(node, folder, sink)?;
+    let PeriodKeys { from, to } = PeriodKeys::read(node, sink)?;
     require_nonempty_range(from?..to?, node, "swap `from` and `to`", sink).map(Window::Once)
 }
 
@@ -150,15 +146,11 @@ fn read_nonempty_list<'n>(node: Option<&'n Node>, sink: &mut DiagnosticSink<'_>)
     items
 }
 
-fn read_interval(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<RecurringWindow> {
+fn read_interval(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<RecurringWindow> {
     let (errors, span) = (sink.error_count(), first_line_span(sink.text(), &node.span));
-    let keys = IntervalKeys::read(node, folder, sink)?;
+    let keys = IntervalKeys::read(node, sink)?;
     let times = read_nonempty_list(keys.times, sink).iter();
-    let times: Vec<_> = times.filter_map(|item| read_minute_range(item, folder, sink)).collect();
+    let times: Vec<_> = times.filter_map(|item| read_minute_range(item, sink)).collect();
     let lists = [keys.weekdays, keys.days_of_month, keys.months, keys.years];
     let ranges: [Vec<_>; 4] = std::array::from_fn(|index| {
         let all = read_nonempty_list(lists[index], sink).iter();
@@ -174,12 +166,8 @@ fn read_interval(
     Some(RecurringWindow { times, weekdays, days_of_month, months, years, location })
 }
 
-fn read_minute_range(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Range<i16>> {
-    let keys = TimeOfDayKeys::read(node, folder, sink)?;
+fn read_minute_range(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Range<i16>> {
+    let keys = TimeOfDayKeys::read(node, sink)?;
     let help = "to cross midnight, use two ranges: until 24:00 and from 00:00";
     require_nonempty_range(keys.start_time?..keys.end_time?, node, help, sink)
 }
@@ -230,16 +218,14 @@ fn read_time_zone(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<TimeZone
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{
-        files,
-        keys::forms::{Form as _, List},
-    };
+    use crate::config::files;
     use quorate_domain::maintenance::current_window_end;
+    use quorate_domain::rules::keys::forms::List;
 
     fn parse_windows(text: &str) -> (Vec<Window>, Vec<(&'static str, usize)>) {
         let mut sink = DiagnosticSink::new("windows.yaml", text);
         let root = files::parse_single_document(&mut sink, "windows").unwrap();
-        let windows = List(WINDOW).read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
+        let windows = List(WINDOW).read(&root, &mut sink).unwrap();
         (windows, sink.finish().iter().map(|found| (found.id, found.column)).collect())
     }
 

@@ -40,7 +40,7 @@ use super::{
     lints::local_checks::CertificateCache,
     values::{
         dns::DnsResolver,
-        field::{BaseDir, canonicalize_existing},
+        field::{canonicalize_existing, read_path},
     },
 };
 use quorate_domain::{
@@ -96,7 +96,7 @@ pub(super) fn read<'t>(
             sources.push(ClusterSource::Entry(item));
             continue;
         }
-        let Some(path) = shared.folder.read_path(item, sink) else { continue };
+        let Some(path) = read_path(item, sink) else { continue };
         let files = shared
             .retained
             .map_or_else(|| expand_cluster_path(&path, item, sink), |it| it.cluster_files(&path));
@@ -178,16 +178,13 @@ impl ClusterFile {
                 return Self { name, text: None, clusters: Vec::new(), found };
             }
         };
-        let folder = BaseDir(path.parent().unwrap_or(Path::new("")));
-        let mut sink = DiagnosticSink::new(&name, &text);
-        let shared = &ClusterReadContext { folder: &folder, ..*shared };
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let mut sink = DiagnosticSink::new(&name, &text).in_folder(folder);
         let read =
             |root: &Node, sink: &mut DiagnosticSink<'_>| read_cluster_entries(root, shared, sink);
         let (clusters, mut found) =
             match (files::parse_single_document(&mut sink, "a cluster file"), shared.defaults) {
-                (Some(root), Some(defaults)) => {
-                    defaults.apply_to_cluster_file((&name, &text), root, read)
-                }
+                (Some(root), Some(defaults)) => defaults.apply_to_cluster_file(&sink, root, read),
                 (Some(root), None) => (read(&root, &mut sink), Vec::new()),
                 (None, _) => (Vec::new(), Vec::new()),
             };
@@ -255,11 +252,10 @@ pub(super) fn check_standalone_file(
     text: &str,
     names: &DnsResolver,
 ) -> Vec<Diagnostic> {
-    let folder = BaseDir(Path::new(name).parent().unwrap_or(Path::new("")));
-    let defaults = Config::without_file(folder.0);
+    let mut sink = DiagnosticSink::new(name, text);
+    let defaults = Config::without_file(sink.folder());
     let shared = ClusterReadContext {
-        folder: &folder,
-        config_dir: folder.0,
+        config_dir: sink.folder(),
         control_targets: None,
         probe_timeout: defaults.poll.timeout,
         names,
@@ -271,7 +267,6 @@ pub(super) fn check_standalone_file(
         retained: None,
         unusable: None,
     };
-    let mut sink = DiagnosticSink::new(name, text);
     let mut inventory = ParsedInventory::default();
     let root = files::parse_single_document(&mut sink, "a cluster file");
     for cluster in root.map_or_default(|root| read_cluster_entries(&root, &shared, &mut sink)) {

@@ -9,10 +9,6 @@ mod tests;
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use self::{fence_agent::FenceAgentKeys, redfish::RedfishKeys};
-use crate::config::{
-    keys::{Keys as _, keys},
-    values::field::BaseDir,
-};
 use quorate_domain::{
     base::id::HostName,
     inventory::{
@@ -22,6 +18,7 @@ use quorate_domain::{
     node::discovered::NAME_PLACEHOLDER,
     rules::{
         codes,
+        keys::{Keys as _, keys},
         yaml::{
             Node, ScalarValue, YamlValue,
             read::{DiagnosticSink, first_line_span, text},
@@ -47,9 +44,9 @@ pub(super) enum Placeholders {
 keys! {
     pub(in crate::config) struct PowerKeys<'n> {
         /// A Redfish controller.
-        redfish: Option<&'n Node> = alternative(Unread(RedfishKeys::schema));
+        redfish: Option<&'n Node> = alternative(RedfishKeys::schema);
         /// A ClusterLabs fence agent, for IPMI, hypervisors and clouds.
-        fence_agent: Option<&'n Node> = alternative(Unread(FenceAgentKeys::schema));
+        fence_agent: Option<&'n Node> = alternative(FenceAgentKeys::schema);
         /// Declares that you have checked that the controller belongs to this host. Otherwise a power-off needs
         /// approval if nothing identifies the machine.
         verified: bool = or(BOOL, false);
@@ -61,22 +58,17 @@ keys! {
 pub(super) fn read(
     node: &Node,
     placeholders: Placeholders,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Box<Power>> {
     let errors = sink.error_count();
     let keys = match placeholders {
-        Placeholders::Refused => PowerKeys::read(node, folder, sink)?,
-        Placeholders::Allowed => by_node::TemplateKeys::read(node, folder, sink)?.shared,
+        Placeholders::Refused => PowerKeys::read(node, sink)?,
+        Placeholders::Allowed => by_node::TemplateKeys::read(node, sink)?.shared,
     };
     let span = first_line_span(sink.text(), &node.span);
     let driver = match [keys.redfish, keys.fence_agent] {
-        [Some(node), None] => {
-            PowerDriver::Redfish(redfish::read(node, placeholders, folder, sink)?)
-        }
-        [None, Some(node)] => {
-            PowerDriver::FenceAgent(fence_agent::read(node, placeholders, folder, sink)?)
-        }
+        [Some(node), None] => PowerDriver::Redfish(redfish::read(node, placeholders, sink)?),
+        [None, Some(node)] => PowerDriver::FenceAgent(fence_agent::read(node, placeholders, sink)?),
         _ if sink.error_count() > errors => return None,
         _ => {
             let message = "expected exactly one of `redfish` and `fence_agent`";

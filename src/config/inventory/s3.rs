@@ -3,10 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use super::etcd::{BACKUP_AGE_RANGE, BACKUP_COUNT_RANGE};
-use crate::config::{
-    keys::{Keys as _, keys},
-    values::field::BaseDir,
-};
+use crate::config::values::forms::{FILE, NAME, URL};
 use quorate_domain::{
     base::id::is_name,
     inventory::{
@@ -15,6 +12,7 @@ use quorate_domain::{
     },
     rules::{
         codes,
+        keys::{Keys as _, keys},
         yaml::{
             Node,
             read::{DiagnosticSink, count, read_keyword, text},
@@ -41,10 +39,10 @@ keys! {
         /// An access key in two files, or `ambient` to use the `AWS_*` variables, a workload identity or the instance
         /// metadata service.
         credentials: Option<Credentials> =
-            required(parsed_in(Either(AMBIENT, AccessKeyKeys::schema), read_credentials));
+            required(parsed(Either(AMBIENT, AccessKeyKeys::schema), read_credentials));
         /// The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies.
         /// `aes256` requests SSE-S3, unless that default is a KMS key.
-        encryption: Encryption = or(parsed_in(Either(ENCRYPTIONS, KmsKeys::schema), read_encryption), "aes256");
+        encryption: Encryption = or(parsed(Either(ENCRYPTIONS, KmsKeys::schema), read_encryption), "aes256");
         /// The number of backups to keep in the bucket, or `all` to delete none. Defaults to `backups.keep`.
         keep: Option<usize> = optional(parsed(Either(BACKUP_COUNT_RANGE, KEEP_ALL), read_keep));
         /// Older backups are deleted from the bucket, except for the newest one. Defaults to `backups.max_age`.
@@ -65,13 +63,8 @@ keys! {
 }
 
 /// `local` supplies the default retention.
-pub(super) fn read(
-    node: &Node,
-    local: &Backups,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<S3> {
-    let keys = S3Keys::read(node, folder, sink)?;
+pub(super) fn read(node: &Node, local: &Backups, sink: &mut DiagnosticSink<'_>) -> Option<S3> {
+    let keys = S3Keys::read(node, sink)?;
     let keeps_all = keys.keep == Some(S3::KEEP_ALL);
     if let Some(max_age) = node.get("max_age").filter(|_| keeps_all) {
         let message = "`max_age` has no effect with `keep: all`";
@@ -109,31 +102,23 @@ fn read_key_prefix(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String>
     Some(got.to_owned())
 }
 
-fn read_credentials(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Credentials> {
+fn read_credentials(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Credentials> {
     if node.as_str().is_some() {
         return read_keyword(node, AMBIENT, sink).map(|_| Credentials::Ambient);
     }
-    let keys = AccessKeyKeys::read(node, folder, sink)?;
+    let keys = AccessKeyKeys::read(node, sink)?;
     Some(Credentials::Files {
         access_key_id: keys.access_key_id_file?,
         secret_access_key: keys.secret_access_key_file?,
     })
 }
 
-fn read_encryption(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Encryption> {
+fn read_encryption(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Encryption> {
     if node.as_str().is_some() {
         let is_aes = read_keyword(node, ENCRYPTIONS, sink)? == "aes256";
         return Some(if is_aes { Encryption::Aes256 } else { Encryption::BucketDefault });
     }
-    KmsKeys::read(node, folder, sink)?.kms_key_id.map(Encryption::Kms)
+    KmsKeys::read(node, sink)?.kms_key_id.map(Encryption::Kms)
 }
 
 fn read_kms_key_id(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {

@@ -3,14 +3,6 @@
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use super::maintenance::WINDOW;
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{Described as _, Either, Form as _, List},
-        keys,
-    },
-    values::field::BaseDir,
-};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     inventory::Cluster,
@@ -21,6 +13,11 @@ use quorate_domain::{
         codes,
         diagnostic::Diagnostic,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{Either, Form as _, List},
+            keys,
+        },
         playbook::model::Playbook,
         yaml::{
             Node, YamlValue,
@@ -46,7 +43,7 @@ keys! {
         /// The interval between runs.
         every: Option<Duration> = required(INTERVAL_RANGE);
         /// The times at which a run may start, in the format of `maintenance`. Defaults to any time.
-        windows: Option<Vec<Window>> = optional(parsed_in(NonEmpty(WINDOW), read_windows));
+        windows: Option<Vec<Window>> = optional(parsed(NonEmpty(WINDOW), read_windows));
     }
 }
 
@@ -56,17 +53,13 @@ pub(super) fn schema() -> ValueSchema {
 }
 
 /// Reads `{etcd-backup: 6h, etcd-defragment: {every: 7d, windows: [{weekdays: [sunday]}]}}`.
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Schedule> {
+pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Schedule> {
     let mut schedule = Schedule::default();
     for (key, value) in MapReader::of(node, sink)?.take_remaining() {
         NamingConvention::Kebab.check(&key.name, &key.span, sink);
         let name = PlaybookName::from(key.name.as_str());
         let entry = match value.kind {
-            YamlValue::Map(_) => EntryKeys::read(value, folder, sink)?,
+            YamlValue::Map(_) => EntryKeys::read(value, sink)?,
             _ => EntryKeys { every: duration(value, &INTERVAL_RANGE, sink), windows: None },
         };
         schedule.windows.extend(entry.windows.map(|windows| (name.clone(), windows)));
@@ -75,16 +68,12 @@ pub(super) fn read(
     Some(schedule)
 }
 
-fn read_windows(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Vec<Window>> {
+fn read_windows(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<Window>> {
     if matches!(&node.kind, YamlValue::Seq(items) if items.is_empty()) {
         let help = "add a window, or remove the key to allow any time";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, "the list is empty", help);
     }
-    List(WINDOW).read(node, folder, sink)
+    List(WINDOW).read(node, sink)
 }
 
 fn opens_volumes(playbook: &Playbook) -> bool {
@@ -149,7 +138,7 @@ mod tests {
     fn parse_schedule(text: &str) -> (Schedule, Vec<&'static str>) {
         let mut sink = DiagnosticSink::new("schedule.yaml", text);
         let root = files::parse_single_document(&mut sink, "schedule").unwrap();
-        let schedule = read(&root, &BaseDir("".as_ref()), &mut sink).unwrap();
+        let schedule = read(&root, &mut sink).unwrap();
         (schedule, sink.finish().iter().map(|found| found.id).collect())
     }
 

@@ -1,19 +1,20 @@
 //! Reads how a member's process is started, stopped and given arguments.
 
 use super::stateful_set::{self, StatefulSetKeys};
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{Described as _, Either, NonEmpty, Parsed, TEXT, Unread},
-        keys, require,
-    },
-    values::field::{BaseDir, read_host_path, read_with_member_name, require_absolute_program},
+use crate::config::values::{
+    field::{read_host_path, read_with_member_name, require_absolute_program},
+    forms::HOST_PATH,
 };
 use quorate_domain::{
     inventory::{Commands, ExtraArgsMethod, Service, SystemdUnit},
     rules::{
         codes,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{Either, Form as _, NonEmpty, Parsed, TEXT},
+            keys, require,
+        },
         yaml::{
             Node,
             read::{DiagnosticSink, first_line_span, list, read_keyword},
@@ -25,7 +26,7 @@ pub(super) const SYSTEMD_UNIT: ValueSchema =
     ValueSchema::Text("a systemd unit name ending in `.service`", Some(r"\.service$"));
 
 /// The absolute path of a program, followed by its arguments.
-const COMMAND: Unread<NonEmpty<Parsed<String>>> = Unread(NonEmpty(TEXT));
+const COMMAND: NonEmpty<Parsed<String>> = NonEmpty(TEXT);
 
 // The values are read for each member, because they may contain `${member}`.
 keys! {
@@ -34,11 +35,11 @@ keys! {
         systemd: Option<&'n Node> = alternative(Unread(SYSTEMD_UNIT));
         /// Custom commands. Each is the absolute path of a program, followed by its arguments, and may contain
         /// `${member}`. Commands do not run in a shell.
-        command: Option<&'n Node> = alternative(Unread(CommandKeys::schema));
+        command: Option<&'n Node> = alternative(CommandKeys::schema);
         /// The path of the member's static pod manifest.
         static_pod: Option<&'n Node> = alternative(Unread(HOST_PATH));
         /// The member runs as a pod of a StatefulSet.
-        statefulset: Option<&'n Node> = alternative(Unread(StatefulSetKeys::schema));
+        statefulset: Option<&'n Node> = alternative(StatefulSetKeys::schema);
     }
 
     struct CommandKeys<'n> {
@@ -74,11 +75,10 @@ pub(super) fn read_service(
     node: &Node,
     args: Option<&Node>,
     member: &str,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Service> {
     let ServiceKeys { systemd, command, static_pod: pod, statefulset: set } =
-        ServiceKeys::read(node, folder, sink)?;
+        ServiceKeys::read(node, sink)?;
     if systemd.or(pod).or(set).is_none() {
         require(node, "command", sink);
     }
@@ -92,23 +92,21 @@ pub(super) fn read_service(
         sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "remove `args`");
     }
     if let Some(node) = set {
-        return stateful_set::read(node, folder, sink)
-            .map(|set| Service::StatefulSet(Box::new(set)));
+        return stateful_set::read(node, sink).map(|set| Service::StatefulSet(Box::new(set)));
     }
     if let Some(node) = pod {
         return read_host_path(node, member, sink).map(Service::StaticPod);
     }
     if let Some(node) = systemd {
-        let by = args.map_or(Some(ExtraArgsMethod::DropIn), |node| {
-            read_args_method(node, member, folder, sink)
-        });
+        let by =
+            args.map_or(Some(ExtraArgsMethod::DropIn), |node| read_args_method(node, member, sink));
         let name = read_unit_name(node, member, sink);
         return Some(Service::Systemd(SystemdUnit { name: name?, args: by? }));
     }
     if let Some(node) = args {
         check_command_args(node, sink);
     }
-    read_commands(command?, member, folder, sink).map(Service::Command)
+    read_commands(command?, member, sink).map(Service::Command)
 }
 
 /// Reads and validates a systemd unit name, which is later used in commands and paths.
@@ -140,13 +138,12 @@ pub(in crate::config) fn read_unit_name(
 fn read_args_method(
     node: &Node,
     member: &str,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ExtraArgsMethod> {
     if node.as_str().is_some() {
         return read_keyword(node, &["drop_in"], sink).map(|_| ExtraArgsMethod::DropIn);
     }
-    let keys = ArgsFileKeys::read(node, folder, sink)?;
+    let keys = ArgsFileKeys::read(node, sink)?;
     match (keys.env_file, keys.config_file) {
         (Some(file), None) => read_host_path(file, member, sink).map(ExtraArgsMethod::EnvFile),
         (None, Some(file)) => read_host_path(file, member, sink).map(ExtraArgsMethod::ConfigFile),
@@ -172,13 +169,8 @@ fn check_command_args(node: &Node, sink: &mut DiagnosticSink<'_>) {
 }
 
 /// Commands that start, stop and find the process.
-fn read_commands(
-    node: &Node,
-    member: &str,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Commands> {
-    let keys = CommandKeys::read(node, folder, sink)?;
+fn read_commands(node: &Node, member: &str, sink: &mut DiagnosticSink<'_>) -> Option<Commands> {
+    let keys = CommandKeys::read(node, sink)?;
     let [start, stop, status, mask, unmask, is_masked] =
         [keys.start, keys.stop, keys.status, keys.mask, keys.unmask, keys.is_masked]
             .map(|node| read_argv(node?, member, sink));

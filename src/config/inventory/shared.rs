@@ -5,9 +5,7 @@ use std::{collections::BTreeSet, path::Path, sync::Mutex, time::Duration};
 use quorate_domain::base::id::ClusterName;
 
 use crate::config::{
-    defaults::ClusterDefaults,
-    lints::local_checks::CertificateCache,
-    values::{dns::DnsResolver, field::BaseDir},
+    defaults::ClusterDefaults, lints::local_checks::CertificateCache, values::dns::DnsResolver,
 };
 
 /// The clusters that lack a file, such as a kubeconfig or a key. Cluster files are read by several threads.
@@ -15,8 +13,7 @@ pub(in crate::config) type UnusableClusters = Mutex<BTreeSet<ClusterName>>;
 
 /// The settings and caches needed to read any cluster entry.
 pub(in crate::config) struct ClusterReadContext<'s> {
-    pub(in crate::config) folder: &'s BaseDir<'s>,
-    /// The directory of the main configuration file. For a cluster file, `folder` is that file's own.
+    /// The directory of the main configuration file. Relative paths in a cluster file start at its own.
     pub(in crate::config) config_dir: &'s Path,
     /// The global `control_targets`. `None` when a cluster file is checked without its configuration.
     pub(in crate::config) control_targets: Option<&'s [String]>,

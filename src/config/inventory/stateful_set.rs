@@ -2,19 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::config::{
-    keys::{
-        Keys as _,
-        forms::{Parsed, parsed},
-        keys,
-    },
-    values::field::BaseDir,
-};
 use quorate_domain::{
     inventory::{Cluster, Member, Service, StatefulSet},
     rules::{
         codes,
         form::ValueSchema,
+        keys::{
+            Keys as _,
+            forms::{Parsed, parsed},
+            keys,
+        },
         yaml::{
             Node,
             read::{DiagnosticSink, first_line_span, text},
@@ -40,13 +37,9 @@ keys! {
     }
 }
 
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<StatefulSet> {
+pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<StatefulSet> {
     let StatefulSetKeys { namespace, name, container, agent_image } =
-        StatefulSetKeys::read(node, folder, sink)?;
+        StatefulSetKeys::read(node, sink)?;
     Some(StatefulSet { namespace: namespace?, name: name?, container, agent_image: agent_image? })
 }
 

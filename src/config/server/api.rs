@@ -4,12 +4,15 @@ use std::path::PathBuf;
 
 use crate::config::{
     Config, Token,
-    keys::{Keys as _, keys, require},
-    values::field::{BaseDir, read_url},
+    values::{
+        field::read_url,
+        forms::{FILE, NAME},
+    },
 };
 use quorate_domain::rules::{
     codes,
     form::ValueSchema,
+    keys::{Keys as _, keys, require},
     response::Role,
     yaml::{
         Node,
@@ -23,9 +26,9 @@ const MTLS: &[&str] = &["mtls"];
 keys! {
     pub(super) struct ApiKeys<'n> {
         /// The API tokens. Use a separate token for each person or program. Required unless `proxy` is set.
-        tokens: Option<Vec<&'n Node>> = optional(List(Unread(TokenKeys::schema)));
+        tokens: Option<Vec<&'n Node>> = optional(List(TokenKeys::schema));
         /// Single sign-on through an authenticating proxy, such as oauth2-proxy.
-        proxy: Option<ProxyConfig> = optional(parsed_in(ProxyKeys::schema, read_proxy));
+        proxy: Option<ProxyConfig> = optional(parsed(ProxyKeys::schema, read_proxy));
     }
 
     struct TokenKeys {
@@ -33,14 +36,14 @@ keys! {
         name: Option<String> = required(NAME);
         /// A viewer can read. An operator can also start runs, pause repairs and acknowledge losses. An approver can
         /// also approve repairs.
-        role: Option<Role> = required(OneOf(&Role::ALL, Role::label));
+        role: Option<Role> = required(one_of(Role::ALL, Role::label));
         /// The file that contains the token. During rotation, put the old and new tokens on separate lines.
         file: Option<PathBuf> = required(FILE);
     }
 
     struct ProxyKeys<'n> {
         /// How the proxy authenticates to quorate.
-        auth: Option<&'n Node> = required(Unread(Either(MTLS, ProxySecretKeys::schema)));
+        auth: Option<&'n Node> = required(Either(MTLS, ProxySecretKeys::schema));
         /// The header that names the user, as recorded in the journal.
         user_header: String = or(parsed(ValueSchema::TEXT, read_header_name), "X-Forwarded-Email");
         /// The header that lists the user's groups.
@@ -81,17 +84,12 @@ keys! {
     }
 }
 
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    config: &mut Config,
-    sink: &mut DiagnosticSink<'_>,
-) {
-    let Some(keys) = ApiKeys::read(node, folder, sink) else { return };
+pub(super) fn read(node: &Node, config: &mut Config, sink: &mut DiagnosticSink<'_>) {
+    let Some(keys) = ApiKeys::read(node, sink) else { return };
     if node.get("proxy").is_none() {
         require(node, "tokens", sink);
     }
-    config.tokens = read_tokens(&keys.tokens.unwrap_or_default(), folder, sink);
+    config.tokens = read_tokens(&keys.tokens.unwrap_or_default(), sink);
     config.proxy = keys.proxy;
 }
 
@@ -106,13 +104,9 @@ pub(super) fn read_external_url(node: &Node, sink: &mut DiagnosticSink<'_>) -> O
     Some(parsed.origin().ascii_serialization())
 }
 
-fn read_proxy(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<ProxyConfig> {
+fn read_proxy(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ProxyConfig> {
     let ProxyKeys { auth, user_header, groups_header, groups_separator, roles, users } =
-        ProxyKeys::read(node, folder, sink)?;
+        ProxyKeys::read(node, sink)?;
     if node.get("users").is_none() {
         require(node, "roles", sink);
     }
@@ -126,7 +120,7 @@ fn read_proxy(
     );
     let users = read_role_grants([users.viewer, users.operator, users.approver], None, sink);
     let (secret_file, secret_header) =
-        read_proxy_auth(auth?, [&user_header, &groups_header], folder, sink)?;
+        read_proxy_auth(auth?, [&user_header, &groups_header], sink)?;
     Some(ProxyConfig {
         secret_file,
         secret_header,
@@ -142,13 +136,12 @@ fn read_proxy(
 fn read_proxy_auth(
     auth: &Node,
     identity_headers: [&String; 2],
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Option<PathBuf>, Option<String>)> {
     if auth.as_str().is_some() {
         return read_keyword(auth, MTLS, sink).map(|_| (None, None));
     }
-    let ProxySecretKeys { secret_file, header } = ProxySecretKeys::read(auth, folder, sink)?;
+    let ProxySecretKeys { secret_file, header } = ProxySecretKeys::read(auth, sink)?;
     if let Some((node, name)) = auth.get("header").zip(header.as_ref())
         && identity_headers.iter().any(|other| other.eq_ignore_ascii_case(name))
     {
@@ -193,10 +186,10 @@ fn read_role_grants(
     grants
 }
 
-fn read_tokens(items: &[&Node], folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Vec<Token> {
+fn read_tokens(items: &[&Node], sink: &mut DiagnosticSink<'_>) -> Vec<Token> {
     let mut tokens: Vec<Token> = Vec::new();
     for item in items {
-        let Some(TokenKeys { name, role, file }) = TokenKeys::read(item, folder, sink) else {
+        let Some(TokenKeys { name, role, file }) = TokenKeys::read(item, sink) else {
             continue;
         };
         let Some((name, node)) = name.zip(item.get("name")) else { continue };

@@ -6,16 +6,12 @@ use rustls::pki_types::ServerName;
 
 use crate::config::{
     Config, Webhook, WebhookAuth,
-    keys::{
-        Keys as _,
-        forms::{FILE, Form as _},
-        keys,
-    },
-    values::field::BaseDir,
+    values::forms::{FILE, PATH, Size},
 };
 use quorate_domain::rules::{
     codes,
     form::{ValueSchema, format_size},
+    keys::{Keys as _, forms::Form as _, keys},
     yaml::{
         Node,
         read::{DiagnosticSink, first_line_span, read_keyword, text},
@@ -53,7 +49,7 @@ keys! {
 
     pub(in crate::config) struct WebhookKeys<'n> {
         /// How alert senders authenticate. Required on a non-loopback address.
-        auth: Option<&'n Node> = optional(Unread(Either(AUTH_KEYWORDS, WebhookSecretKeys::schema)));
+        auth: Option<&'n Node> = optional(Either(AUTH_KEYWORDS, WebhookSecretKeys::schema));
         /// The maximum size of a request body.
         max_body: u64 = or(Size((1 << 10)..=(256 << 20)), "10MiB");
         /// The maximum total size of all request bodies in flight. Above it, the webhook returns 503. Must be at least
@@ -66,9 +62,9 @@ keys! {
         /// The file that contains the bearer token. During rotation, put the old and new tokens on separate lines.
         bearer_file: Option<&'n Node> = alternative(Unread(FILE));
         /// HTTP basic authentication.
-        basic: Option<&'n Node> = alternative(Unread(BasicAuthKeys::schema));
+        basic: Option<&'n Node> = alternative(BasicAuthKeys::schema);
         /// An HMAC signature of the timestamp and request body, in Grafana's format.
-        hmac: Option<&'n Node> = alternative(Unread(HmacKeys::schema));
+        hmac: Option<&'n Node> = alternative(HmacKeys::schema);
     }
 
     pub(in crate::config) struct BasicAuthKeys {
@@ -84,19 +80,14 @@ keys! {
     }
 }
 
-pub(super) fn read_tls(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    config: &mut Config,
-    sink: &mut DiagnosticSink<'_>,
-) {
+pub(super) fn read_tls(node: &Node, config: &mut Config, sink: &mut DiagnosticSink<'_>) {
     if node.get("self_signed").is_some() {
-        let keys = SelfSignedChoice::read(node, folder, sink).and_then(|it| it.self_signed);
+        let keys = SelfSignedChoice::read(node, sink).and_then(|it| it.self_signed);
         config.self_signed = keys
             .and_then(|it| Some(SelfSigned { dir: it.dir?, names: it.names.unwrap_or_default() }));
         config.tls = config.self_signed.as_ref().map(SelfSigned::files);
     } else {
-        config.tls = TlsKeys::read(node, folder, sink).and_then(|it| {
+        config.tls = TlsKeys::read(node, sink).and_then(|it| {
             Some(Files { cert: it.cert_file?, key: it.key_file?, client_ca: it.client_ca_file })
         });
     }
@@ -122,7 +113,6 @@ impl WebhookKeys<'_> {
 pub(super) fn read_webhook(
     keys: &WebhookKeys<'_>,
     root: &Node,
-    folder: &BaseDir<'_>,
     webhook: &mut Webhook,
     sink: &mut DiagnosticSink<'_>,
 ) -> bool {
@@ -132,7 +122,7 @@ pub(super) fn read_webhook(
         let message = "`bodies_max` is less than `max_body`: the largest body would never fit";
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);
     }
-    let auth = keys.auth.and_then(|node| read_webhook_auth(node, folder, sink));
+    let auth = keys.auth.and_then(|node| read_webhook_auth(node, sink));
     // An `auth` map counts as set even if it is invalid, so that it is not also reported as missing. An unknown keyword
     // does not count as set.
     let is_set = auth.is_some() || keys.auth.is_some_and(|node| node.as_str().is_none());
@@ -140,26 +130,20 @@ pub(super) fn read_webhook(
     is_set
 }
 
-fn read_webhook_auth(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<WebhookAuth> {
+fn read_webhook_auth(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<WebhookAuth> {
     if node.as_str().is_some() {
         let is_none = read_keyword(node, AUTH_KEYWORDS, sink)? == "none";
         return Some(if is_none { WebhookAuth::None } else { WebhookAuth::Mtls });
     }
     let errors = sink.error_count();
-    let keys = WebhookSecretKeys::read(node, folder, sink)?;
+    let keys = WebhookSecretKeys::read(node, sink)?;
     match (keys.bearer_file, keys.basic, keys.hmac) {
-        (Some(file), None, None) => FILE.read(file, folder, sink).map(WebhookAuth::Bearer),
+        (Some(file), None, None) => FILE.read(file, sink).map(WebhookAuth::Bearer),
         (None, Some(node), None) => {
-            let keys = BasicAuthKeys::read(node, folder, sink)?;
+            let keys = BasicAuthKeys::read(node, sink)?;
             Some(WebhookAuth::Basic(keys.username?, keys.password_file?))
         }
-        (None, None, Some(node)) => {
-            HmacKeys::read(node, folder, sink)?.secret_file.map(WebhookAuth::Hmac)
-        }
+        (None, None, Some(node)) => HmacKeys::read(node, sink)?.secret_file.map(WebhookAuth::Hmac),
         _ if sink.error_count() > errors => None,
         _ => {
             let message = "expected exactly one of `bearer_file`, `basic` and `hmac`";

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use super::slack::{self, SlackKeys};
-use crate::config::keys::keys;
+use crate::config::values::forms::{FILE, URL};
 use quorate_domain::rules::{
     codes,
+    keys::keys,
     yaml::{
         Node,
         read::{DiagnosticSink, text},
@@ -25,7 +26,7 @@ keys! {
         /// Sends notifications to the PagerDuty Events API v2.
         pagerduty: Option<PagerDutyKeys> = optional(nested());
         /// Posts each outage to Slack, with buttons to approve or deny its requests.
-        slack: Option<SlackSettings> = optional(parsed_in(SlackKeys::schema, slack::read));
+        slack: Option<SlackSettings> = optional(parsed(SlackKeys::schema, slack::read));
     }
 
     pub(in crate::config) struct ChatWebhookKeys {

@@ -9,14 +9,14 @@ use std::{
 
 use crate::config::{
     Config, RetainedConfig,
-    keys::{Keys as _, keys},
-    values::field::{BaseDir, host_of},
+    values::{field::host_of, forms::FILE},
 };
 use quorate_domain::{
     inventory::{Cluster, Transport},
     rules::{
         codes,
         form::ValueSchema,
+        keys::{Keys as _, keys},
         yaml::{
             Node,
             read::{DiagnosticSink, first_line_span, text},
@@ -77,20 +77,16 @@ keys! {
         schema: String = or(TEXT, "quorate");
         /// `synchronous` requires a synchronous standby. Use `single` for one server without failover, and `external`
         /// for replicated storage.
-        durability: Durability = or(OneOf(&Durability::ALL, Durability::as_str), Durability::default().as_str());
+        durability: Durability = or(one_of(Durability::ALL, Durability::as_str), Durability::default().as_str());
         /// `HOST` or `HOST:PORT` at which other replicas reach this one. `QUORATE_ADVERTISE` overrides it. Default: the
         /// `listen` address, or the host name if that is a wildcard.
         advertise: Option<String> = optional(parsed(TEXT, read_advertised_host));
     }
 }
 
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Postgres> {
+pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Postgres> {
     let PostgresKeys { url, password_file, ca_file, schema, durability, advertise } =
-        PostgresKeys::read(node, folder, sink)?;
+        PostgresKeys::read(node, sink)?;
     let options = Options { password_file, ca_file, schema, durability, ..Options::new(url?) };
     if let Err(error) = options.validate() {
         sink.add(&codes::REPLICAS, &first_line_span(sink.text(), &node.span), error.to_string());

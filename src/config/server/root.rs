@@ -14,14 +14,17 @@ use super::{
 };
 use crate::config::{
     Config, Webhook, WebhookAuth, builtin,
-    keys::{key_of, keys},
-    values::field::{BaseDir, normalize_path, read_control_target},
+    values::{
+        field::{normalize_path, read_control_target, read_path},
+        forms::{PATH, URL},
+    },
 };
 use quorate_domain::{
     base::time::DURATION_MAX,
     rules::{
         codes,
         form::ValueSchema,
+        keys::{key_of, keys},
         yaml::{
             Node,
             read::{DiagnosticSink, list, suggest, text},
@@ -37,11 +40,11 @@ keys! {
         listen: SocketAddr =
             or(parsed(ValueSchema::Text("ip:port", Some(":[0-9]+$")), read_listen_address), "127.0.0.1:9912");
         /// TLS settings for the listener: your own files, or `self_signed`. The files are reloaded when they change.
-        tls: Option<&'n Node> = optional(Unread(Either(TlsKeys::schema, SelfSignedChoice::schema)));
+        tls: Option<&'n Node> = optional(Either(TlsKeys::schema, SelfSignedChoice::schema));
         /// Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below
         /// your own. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this
         /// file, and otherwise `builtin`, except with a store that predates the built-in rules.
-        rules: Option<&'n Node> = optional(Unread(Either([builtin::BUILTIN_KEYWORD].as_slice(), List(PATH))));
+        rules: Option<&'n Node> = optional(Either([builtin::BUILTIN_KEYWORD].as_slice(), List(PATH)));
         /// Where the journal is kept. A change needs a restart.
         store: StoreKeys<'n> = section();
         /// Retention periods for the journal.
@@ -50,7 +53,7 @@ keys! {
         webhook: WebhookKeys<'n> = section();
         /// API authentication. If omitted on a loopback address, every local user can read the status. Changes, and the
         /// output of steps and diagnostics, require the `local.token` file in the store's folder.
-        api: Option<&'n Node> = optional(Unread(ApiKeys::schema));
+        api: Option<&'n Node> = optional(ApiKeys::schema);
         /// The address at which people open the web UI, without a path. Notifications link to it, and browsers can send
         /// commands from it.
         external_url: Option<String> = optional(parsed(URL, api::read_external_url));
@@ -72,17 +75,17 @@ keys! {
             optional(List(parsed(ValueSchema::Text("a URL or host:port", Some(":")), read_control_target)));
         /// Settings that every cluster inherits unless its entry overrides them: the keys of `cluster` except `name`,
         /// `match`, `hosts` and `etcd.members`, and `host` for the settings of each host.
-        cluster_defaults: Option<&'n Node> = optional(Unread(|| ValueSchema::map(ValueSchema::Anything)));
+        cluster_defaults: Option<&'n Node> = optional(ANY_MAP);
         /// The inventory: cluster entries, or paths of files and folders that contain them. Such a file contains one
         /// entry, or several under `clusters`.
-        clusters: Option<Vec<&'n Node>> = optional(List(Unread(Either(part("cluster"), PATH))));
+        clusters: Option<Vec<&'n Node>> = optional(List(Either(part("cluster"), PATH)));
     }
 
     pub(in crate::config) struct StoreKeys<'n> {
         /// Stores the journal in local files.
         embedded: Option<EmbeddedKeys> = optional(nested());
         /// Stores the journal in PostgreSQL, which lets several replicas share it.
-        postgres: Option<&'n Node> = optional(Unread(PostgresKeys::schema));
+        postgres: Option<&'n Node> = optional(PostgresKeys::schema);
         _etcd: () = Reserved;
     }
 
@@ -150,22 +153,16 @@ impl RootKeys<'_> {
     }
 
     /// All settings but the clusters. `root` is the map that has these keys.
-    pub(in crate::config) fn settings(
-        &self,
-        root: &Node,
-        folder: &BaseDir<'_>,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> Config {
-        let mut config = self.plain_settings(folder.0);
+    pub(in crate::config) fn settings(&self, root: &Node, sink: &mut DiagnosticSink<'_>) -> Config {
+        let mut config = self.plain_settings(sink.folder());
         if let Some(node) = self.rules {
-            read_rule_sources(node, folder, &mut config, sink);
+            read_rule_sources(node, &mut config, sink);
         }
-        config.postgres = self.store.postgres.and_then(|node| postgres::read(node, folder, sink));
+        config.postgres = self.store.postgres.and_then(|node| postgres::read(node, sink));
         reject_two_stores(root, sink);
         config.store = normalize_path(&config.store);
         keep_misplaced_store(root, &mut config, sink);
-        let has_auth =
-            listener::read_webhook(&self.webhook, root, folder, &mut config.webhook, sink);
+        let has_auth = listener::read_webhook(&self.webhook, root, &mut config.webhook, sink);
         if !config.listen.ip().is_loopback() && !has_auth {
             let span = root.get("listen").map_or(0..0, |node| node.span.clone());
             let message = format!("anyone who can reach {} could post alerts", config.listen);
@@ -175,14 +172,14 @@ impl RootKeys<'_> {
         }
         let errors = sink.error_count();
         if let Some(node) = self.api {
-            api::read(node, folder, &mut config, sink);
+            api::read(node, &mut config, sink);
         }
         // An invalid token would otherwise be reported twice: as invalid, and as missing.
         if sink.error_count() == errors {
             warn_if_api_unusable(&config, self.api.or(root.get("listen")), sink);
         }
         if let Some(node) = self.tls {
-            listener::read_tls(node, folder, &mut config, sink);
+            listener::read_tls(node, &mut config, sink);
         }
         listener::check_mtls(root, sink);
         config
@@ -213,12 +210,7 @@ fn keep_misplaced_store(root: &Node, config: &mut Config, sink: &mut DiagnosticS
     config.store = actual;
 }
 
-fn read_rule_sources(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    config: &mut Config,
-    sink: &mut DiagnosticSink<'_>,
-) {
+fn read_rule_sources(node: &Node, config: &mut Config, sink: &mut DiagnosticSink<'_>) {
     match node.as_str() {
         Some(builtin::BUILTIN_KEYWORD) => (config.rules, config.builtin_rules) = (Vec::new(), true),
         Some(other) => {
@@ -236,25 +228,19 @@ fn read_rule_sources(
                 // A file or folder of that name takes precedence.
                 let is_keyword = |item: &&Node| {
                     item.as_str() == Some(builtin::BUILTIN_KEYWORD)
-                        && !folder.0.join(builtin::BUILTIN_KEYWORD).exists()
+                        && !sink.folder().join(builtin::BUILTIN_KEYWORD).exists()
                 };
                 let (keywords, paths): (Vec<_>, Vec<_>) = items.iter().partition(is_keyword);
                 config.builtin_rules = !keywords.is_empty();
-                config.rules = paths
-                    .into_iter()
-                    .filter_map(|item| read_rules_path(item, folder, sink))
-                    .collect();
+                config.rules =
+                    paths.into_iter().filter_map(|item| read_rules_path(item, sink)).collect();
             }
         }
     }
 }
 
-fn read_rules_path(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<PathBuf> {
-    let path = folder.read_path(node, sink)?;
+fn read_rules_path(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PathBuf> {
+    let path = read_path(node, sink)?;
     if !path.exists() {
         let help = "relative paths start at the folder of this file";
         sink.add_help(

@@ -2,17 +2,15 @@
 
 use std::path::PathBuf;
 
-use crate::config::{
+use crate::config::values::forms::{FILE, URL};
+use quorate_domain::rules::{
+    codes,
+    form::ValueSchema,
     keys::{
         Keys as _,
         forms::{Parsed, parsed},
         keys,
     },
-    values::field::BaseDir,
-};
-use quorate_domain::rules::{
-    codes,
-    form::ValueSchema,
     response::Role,
     yaml::{
         Node,
@@ -48,12 +46,8 @@ keys! {
     }
 }
 
-pub(super) fn read(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<SlackSettings> {
-    let keys = SlackKeys::read(node, folder, sink)?;
+pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<SlackSettings> {
+    let keys = SlackKeys::read(node, sink)?;
     let with_role =
         |ids: Option<Vec<String>>, role| ids.into_iter().flatten().map(move |id| (id, role));
     // A user who is listed twice has the higher role.

@@ -18,45 +18,34 @@ use quorate_domain::{
     },
 };
 
-/// The folder at which a file's relative paths start.
-#[derive(Debug)]
-pub(in crate::config) struct BaseDir<'f>(pub(in crate::config) &'f Path);
-
-impl BaseDir<'_> {
-    /// Reads a path on this machine. A relative path starts at this folder.
-    pub(in crate::config) fn read_path(
-        &self,
-        node: &Node,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> Option<PathBuf> {
-        let got = text(node, sink)?;
-        if got.is_empty() || got.contains('\0') || got.contains("${") {
-            let help = "environment variables and `${…}` are not expanded here";
-            sink.add_help(&codes::BAD_PATH, &node.span, format!("{got:?} is not a path"), help);
-            return None;
-        }
-        Some(normalize_path(&self.0.join(got)))
+/// Reads a path on this machine. A relative path starts at the file's folder.
+pub(in crate::config) fn read_path(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PathBuf> {
+    let got = text(node, sink)?;
+    if got.is_empty() || got.contains('\0') || got.contains("${") {
+        let help = "environment variables and `${…}` are not expanded here";
+        sink.add_help(&codes::BAD_PATH, &node.span, format!("{got:?} is not a path"), help);
+        return None;
     }
+    Some(normalize_path(&sink.folder().join(got)))
+}
 
-    /// Reads the path of a file, and reports it if missing. Does not read the contents.
-    pub(in crate::config) fn read_file_path(
-        &self,
-        node: &Node,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> Option<PathBuf> {
-        let path = self.read_path(node, sink)?;
-        if !path.exists() && may_be_inline_secret(sink.text(), &node.span) {
-            let help = "this key names a file that contains the secret; relative paths start at the folder of this file";
-            sink.add_help(&codes::FILE_MISSING, &node.span, "this file does not exist", help);
-        } else if !path.is_file() {
-            let what = if path.exists() { "is not a regular file" } else { "does not exist" };
-            let message = format!("{} {what}", path.display());
-            let relative = node.as_str().is_some_and(|text| !text.starts_with('/'));
-            let help = "relative paths start at the folder of this file".to_owned();
-            sink.push(&codes::FILE_MISSING, &node.span, message, relative.then_some(help));
-        }
-        Some(path)
+/// Reads the path of a file, and reports it if missing. Does not read the contents.
+pub(in crate::config) fn read_file_path(
+    node: &Node,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<PathBuf> {
+    let path = read_path(node, sink)?;
+    if !path.exists() && may_be_inline_secret(sink.text(), &node.span) {
+        let help = "this key names a file that contains the secret; relative paths start at the folder of this file";
+        sink.add_help(&codes::FILE_MISSING, &node.span, "this file does not exist", help);
+    } else if !path.is_file() {
+        let what = if path.exists() { "is not a regular file" } else { "does not exist" };
+        let message = format!("{} {what}", path.display());
+        let relative = node.as_str().is_some_and(|text| !text.starts_with('/'));
+        let help = "relative paths start at the folder of this file".to_owned();
+        sink.push(&codes::FILE_MISSING, &node.span, message, relative.then_some(help));
     }
+    Some(path)
 }
 
 /// Resolves `.` and `..` without following links, so that paths can be compared. A leading `..` stays.

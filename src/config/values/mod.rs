@@ -2,4 +2,5 @@
 
 pub(super) mod dns;
 pub(super) mod field;
+pub(super) mod forms;
 pub(super) mod resolve_path;

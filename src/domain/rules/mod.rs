@@ -14,6 +14,7 @@ pub mod expr;
 pub mod form;
 pub mod glossary;
 pub mod hook;
+pub mod keys;
 mod loader;
 pub mod output;
 pub mod overrides;

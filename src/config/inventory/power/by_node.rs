@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::{Placeholders, PowerKeys};
-use crate::config::{
-    keys::{Keys as _, keys},
-    values::field::BaseDir,
-};
 use quorate_domain::{
     inventory::power::{INSTANCE_PLACEHOLDER, Power},
     node::discovered::NAME_PLACEHOLDER,
     rules::{
         codes,
         form::{KeyRequirement, ValueSchema},
+        keys::{Keys as _, keys},
         yaml::{
             Node, YamlValue,
             read::{DiagnosticSink, MapReader, first_line_span},
@@ -27,7 +24,7 @@ keys! {
         shared: PowerKeys<'n> = flatten();
         /// The driver's settings that differ for a node, by its name, such as `n7: {url: "https://10.0.9.7"}`. Each
         /// node needs a complete driver, but the shared settings may be partial.
-        _nodes: Option<&'n Node> = optional(Unread(|| ValueSchema::map(ValueSchema::Anything)));
+        _nodes: Option<&'n Node> = optional(ANY_MAP);
     }
 }
 
@@ -47,7 +44,6 @@ pub(in crate::config) fn schema() -> ValueSchema {
 /// Returns the template, and the power control of each node under `nodes`.
 pub(in crate::config::inventory) fn read(
     node: &Node,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> (Option<Box<Power>>, BTreeMap<String, Power>) {
     let mut shared = node.clone();
@@ -57,16 +53,18 @@ pub(in crate::config::inventory) fn read(
     let entries = node.get(NODES_KEY).and_then(|nodes| MapReader::of(nodes, sink));
     let entries = entries.map_or_default(|mut fields| fields.take_remaining());
     if entries.is_empty() {
-        return (read_template(&shared, folder, sink), BTreeMap::new());
+        return (read_template(&shared, sink), BTreeMap::new());
     }
     // The shared settings need not be complete. Any other error in them is reported for each node.
-    let template =
-        read_template(&shared, folder, &mut DiagnosticSink::new(sink.file(), sink.text()));
+    let template = read_template(
+        &shared,
+        &mut DiagnosticSink::new(sink.file(), sink.text()).in_folder(sink.folder()),
+    );
     let (mut by_node, mut owners) = (BTreeMap::new(), BTreeMap::new());
     for (key, own) in entries {
         let merged = MapReader::of(own, sink)
             .map_or_else(|| shared.clone(), |_| with_driver_settings(&shared, own));
-        let Some(power) = super::read(&merged, Placeholders::Allowed, folder, sink) else {
+        let Some(power) = super::read(&merged, Placeholders::Allowed, sink) else {
             continue;
         };
         let entry = power.controller_entry();
@@ -81,12 +79,8 @@ pub(in crate::config::inventory) fn read(
     (template, by_node)
 }
 
-fn read_template(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<Box<Power>> {
-    let power = super::read(node, Placeholders::Allowed, folder, sink)?;
+fn read_template(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Box<Power>> {
+    let power = super::read(node, Placeholders::Allowed, sink)?;
     if power.controller_entry().contains("${") {
         return Some(power);
     }

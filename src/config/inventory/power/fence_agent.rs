@@ -3,15 +3,13 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use super::{Placeholders, read_value};
-use crate::config::{
-    keys::{Keys as _, forms::Described, keys},
-    values::field::BaseDir,
-};
+use crate::config::values::{field::read_path, forms::FILE};
 use quorate_domain::{
     inventory::power::FenceAgent,
     rules::{
         codes,
         form::ValueSchema,
+        keys::{Keys as _, forms::Form, keys},
         yaml::{
             Key, Node, ScalarValue, YamlValue,
             read::{DiagnosticSink, MapReader},
@@ -55,24 +53,23 @@ keys! {
         /// The agent's options, such as `ip`, `username` and `plug`, or as long flags such as `--ip`. `true` and a
         /// flag's empty value are passed as `1`, and `false` omits the option. `action`, `missing_as_off` and secrets
         /// are not allowed.
-        options: Option<&'n Node> = optional(Unread(|| by_option(&Either(TEXT, Either(INTEGER, BOOL)))));
+        options: Option<&'n Node> = optional(|| by_option(&Either(TEXT, Either(INTEGER, BOOL))));
         /// The options whose values are read from files, such as `password`.
-        secret_files: Option<&'n Node> = optional(Unread(|| by_option(&FILE)));
+        secret_files: Option<&'n Node> = optional(|| by_option(&FILE));
     }
 }
 
-fn by_option(value: &impl Described) -> ValueSchema {
+fn by_option(value: &impl Form<'static>) -> ValueSchema {
     ValueSchema::Map(Some("^[A-Za-z0-9_-]+$"), Box::new(value.schema()))
 }
 
 pub(super) fn read(
     node: &Node,
     placeholders: Placeholders,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<FenceAgent> {
     let errors = sink.error_count();
-    let keys = FenceAgentKeys::read(node, folder, sink)?;
+    let keys = FenceAgentKeys::read(node, sink)?;
     let [written, secrets] =
         [keys.options, keys.secret_files].map(|node| read_option_entries(node, sink));
 
@@ -93,7 +90,7 @@ pub(super) fn read(
             let message = format!("`{}` is also set in `options`", key.name);
             sink.add_help(&codes::NOT_UNIQUE, &key.span, message, "remove it there");
         }
-        let path = read_secret_path(node, folder, sink);
+        let path = read_secret_path(node, sink);
         secret_files.extend(path.map(|path| (stdin_name(&key.name), path)));
     }
     let agent = FenceAgent { program: keys.program?, options, secret_files };
@@ -185,12 +182,8 @@ fn read_option(
 }
 
 /// Reads the path of a secret. A missing file is not named, because the value may be the secret itself.
-fn read_secret_path(
-    node: &Node,
-    folder: &BaseDir<'_>,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<PathBuf> {
-    let path = folder.read_path(node, sink)?;
+fn read_secret_path(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PathBuf> {
+    let path = read_path(node, sink)?;
     if !path.is_file() {
         let help = "this key names a file that contains the secret; relative paths start at the folder of this file";
         sink.add_help(&codes::FILE_MISSING, &node.span, "this file does not exist", help);

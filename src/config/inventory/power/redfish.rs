@@ -5,14 +5,15 @@ use std::{net::IpAddr, path::PathBuf};
 use reqwest::Url;
 
 use super::{Placeholders, fill_placeholders, read_value};
-use crate::config::{
-    keys::{Keys as _, keys},
-    values::field::{BaseDir, host_of},
+use crate::config::values::{
+    field::host_of,
+    forms::{FILE, URL},
 };
 use quorate_domain::{
     inventory::power::Redfish,
     rules::{
         codes,
+        keys::{Keys as _, keys},
         yaml::{Node, read::DiagnosticSink},
     },
 };
@@ -23,7 +24,7 @@ keys! {
         url: Option<&'n Node> = required(Unread(URL));
         /// The last part of the system's path, such as `1` for `/redfish/v1/Systems/1`. Required if the controller has
         /// several systems.
-        system: Option<&'n Node> = optional(Unread(Either(TEXT, INTEGER)));
+        system: Option<&'n Node> = optional(Either(TEXT, INTEGER));
         /// The username.
         username: Option<String> = required(parsed(TEXT, |node, sink| read_value(node, Placeholders::Refused, sink)));
         /// The file that contains the password.
@@ -38,10 +39,9 @@ keys! {
 pub(super) fn read(
     node: &Node,
     placeholders: Placeholders,
-    folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Redfish> {
-    let keys = RedfishKeys::read(node, folder, sink)?;
+    let keys = RedfishKeys::read(node, sink)?;
     let RedfishKeys { username, password_file, ca_file, .. } = keys;
     let url = keys.url.and_then(|node| read_url(node, placeholders, sink));
     let system = keys.system.and_then(|node| read_system(node, placeholders, sink));

@@ -3,7 +3,7 @@
 //! Every reader reports problems to a [`DiagnosticSink`] and continues, so that one pass finds all problems of a file.
 //! A reader's `None` means *absent or already reported*.
 
-use std::{cell::OnceCell, ops::Range, time::Duration};
+use std::{cell::OnceCell, ops::Range, path::Path, time::Duration};
 
 use super::{Key, Node, ScalarValue, YamlValue, locate};
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
 pub struct DiagnosticSink<'t> {
     file: &'t str,
     text: &'t str,
+    folder: &'t Path,
     lines: OnceCell<LineIndex<'t>>,
     found: Vec<Diagnostic>,
     /// The bytes that replacing `let` names has produced for this file.
@@ -30,7 +31,19 @@ pub struct DiagnosticSink<'t> {
 impl<'t> DiagnosticSink<'t> {
     /// Creates a sink for a file, given its display name and contents.
     pub fn new(file: &'t str, text: &'t str) -> Self {
-        Self { file, text, lines: OnceCell::new(), found: Vec::new(), substituted_bytes: 0 }
+        let folder = Path::new(file).parent().unwrap_or(Path::new(""));
+        Self { file, text, folder, lines: OnceCell::new(), found: Vec::new(), substituted_bytes: 0 }
+    }
+
+    /// Sets the folder at which the file's relative paths start. By default, it is the one in the file's name.
+    #[must_use]
+    pub fn in_folder(self, folder: &'t Path) -> Self {
+        Self { folder, ..self }
+    }
+
+    /// The folder at which the file's relative paths start.
+    pub fn folder(&self) -> &'t Path {
+        self.folder
     }
 
     /// The file's text.

@@ -1,4 +1,4 @@
-//! Declares the keys of a configuration section once, for its reader, the JSON Schema and the reference.
+//! Declares the keys of a map in a configuration or rule file once, for its reader, the JSON Schema and the reference.
 //!
 //! ```text
 //! keys! {
@@ -13,13 +13,13 @@
 //!
 //! A field's name is the key, and its doc comment is the key's text in the reference. The expression is a kind of key
 //! from [`rows`] with a form from [`forms`]. Every key is read, so that all problems are reported at once. A required
-//! key's field is therefore an `Option`, which is `None` after an error.
+//! key's field is therefore an `Option`, which is `None` after an error. A value whose meaning depends on other keys
+//! stays a YAML node, for the code that uses the fields to read.
 
-pub(super) mod forms;
-pub(super) mod rows;
+pub mod forms;
+pub mod rows;
 
-use super::values::field::BaseDir;
-use quorate_domain::rules::{
+use super::{
     form::{KeySchema, ValueSchema},
     yaml::{
         Key, Node, YamlValue,
@@ -28,21 +28,21 @@ use quorate_domain::rules::{
 };
 
 /// A map with fixed keys. [`keys!`] implements it.
-pub(super) trait Keys<'n>: Sized {
+pub trait Keys<'n>: Sized {
     /// The keys, in the order of the reference.
     fn describe() -> Vec<KeySchema>;
 
     /// Reads its keys from a map that may have others.
-    fn take(map: &mut MapReader<'n>, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Self;
+    fn take(map: &mut MapReader<'n>, sink: &mut DiagnosticSink<'_>) -> Self;
 
     fn schema() -> ValueSchema {
         ValueSchema::Keys(Self::describe())
     }
 
     /// Reads a map, and reports its unknown keys. `None` if the node is no map.
-    fn read(node: &'n Node, folder: &BaseDir<'_>, sink: &mut DiagnosticSink<'_>) -> Option<Self> {
+    fn read(node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Option<Self> {
         let mut map = MapReader::of(node, sink)?;
-        let keys = Self::take(&mut map, folder, sink);
+        let keys = Self::take(&mut map, sink);
         map.finish(sink);
         Some(keys)
     }
@@ -50,8 +50,7 @@ pub(super) trait Keys<'n>: Sized {
     /// The values of a section that was omitted.
     fn omitted() -> Self {
         static EMPTY: Node = Node { span: 0..0, kind: YamlValue::Map(Vec::new()) };
-        let (folder, mut sink) = (BaseDir("".as_ref()), DiagnosticSink::new("", ""));
-        Self::read(&EMPTY, &folder, &mut sink).expect("the node is a map")
+        Self::read(&EMPTY, &mut DiagnosticSink::new("", "")).expect("the node is a map")
     }
 
     /// Reports `name` as unknown if `map` has it. For a key that does not exist beside the map's other settings.
@@ -64,7 +63,7 @@ pub(super) trait Keys<'n>: Sized {
 }
 
 /// Reports an optional key as missing, where the map's other settings require it.
-pub(super) fn require(map: &Node, name: &'static str, sink: &mut DiagnosticSink<'_>) {
+pub fn require(map: &Node, name: &'static str, sink: &mut DiagnosticSink<'_>) {
     if map.get(name).is_none()
         && let Some(mut map) = MapReader::of(map, sink)
     {
@@ -73,16 +72,18 @@ pub(super) fn require(map: &Node, name: &'static str, sink: &mut DiagnosticSink<
 }
 
 /// A map's key, for its position.
-pub(super) fn key_of<'n>(map: &'n Node, name: &str) -> Option<&'n Key> {
+pub fn key_of<'n>(map: &'n Node, name: &str) -> Option<&'n Key> {
     let YamlValue::Map(pairs) = &map.kind else { return None };
     pairs.iter().map(|(key, _)| key).find(|key| key.name == name)
 }
 
 /// The key that a field stands for.
-pub(super) fn key_name(field: &'static str) -> &'static str {
+pub fn key_name(field: &'static str) -> &'static str {
     field.trim_start_matches("r#").trim_start_matches('_')
 }
 
+/// Declares structs that implement [`Keys`]. The module's documentation has an example.
+#[macro_export]
 macro_rules! keys {
     ($(
         $(#[$meta:meta])*
@@ -97,11 +98,11 @@ macro_rules! keys {
         }
 
         const _: () = {
-            use quorate_domain::rules::{form, yaml::read};
+            use $crate::rules::{form, yaml::read};
             #[allow(unused_imports, reason = "a declaration may need no form")]
-            use $crate::config::{keys::{forms::*, key_name, rows::*}, values::field};
+            use $crate::rules::keys::{forms::*, key_name, rows::*};
 
-            impl<'n> $crate::config::keys::Keys<'n> for $name $(<$lifetime>)? {
+            impl<'n> $crate::rules::keys::Keys<'n> for $name $(<$lifetime>)? {
                 fn describe() -> Vec<form::KeySchema> {
                     [$(describe_row::<$type>(
                         &$row,
@@ -111,15 +112,11 @@ macro_rules! keys {
                     .concat()
                 }
 
-                fn take(
-                    map: &mut read::MapReader<'n>,
-                    folder: &field::BaseDir<'_>,
-                    sink: &mut read::DiagnosticSink<'_>,
-                ) -> Self {
-                    Self { $($field: Row::take(&$row, key_name(stringify!($field)), map, folder, sink),)* }
+                fn take(map: &mut read::MapReader<'n>, sink: &mut read::DiagnosticSink<'_>) -> Self {
+                    Self { $($field: Row::take(&$row, key_name(stringify!($field)), map, sink),)* }
                 }
             }
         };
     )*};
 }
-pub(super) use keys;
+pub use keys;

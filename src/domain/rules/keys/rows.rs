@@ -1,6 +1,6 @@
 //! The kinds of key in a `keys!` declaration.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, time::Duration};
 
 use serde_json::Value as Json;
 
@@ -8,32 +8,36 @@ use super::{
     Keys,
     forms::{Form, nested},
 };
-use crate::config::values::field::BaseDir;
-use quorate_domain::rules::{
-    form::{KeyRequirement, KeySchema, optional_key},
-    yaml::{
-        Node, ScalarValue, Style, YamlValue,
-        read::{DiagnosticSink, MapReader},
+use crate::{
+    base::time::format_duration,
+    rules::{
+        form::{KeyRequirement, KeySchema, optional_key},
+        yaml::{
+            Key, Node, ScalarValue, Style, YamlValue,
+            read::{DiagnosticSink, MapReader},
+        },
     },
 };
 
 /// How one field is described and read.
-pub(in crate::config) trait Row<'n> {
+pub trait Row<'n> {
+    /// The type of the field.
     type Field;
 
+    /// The keys that the field stands for.
     fn describe(&self, name: &'static str, about: &'static str) -> Vec<KeySchema>;
 
+    /// Takes the field's keys from the map, and reads them.
     fn take(
         &self,
         name: &'static str,
         map: &mut MapReader<'n>,
-        folder: &BaseDir<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) -> Self::Field;
 }
 
 /// Describes a row, whose forms are inferred from the type of its field.
-pub(in crate::config) fn describe_row<'n, T>(
+pub fn describe_row<'n, T>(
     row: &impl Row<'n, Field = T>,
     name: &'static str,
     about: &'static str,
@@ -42,29 +46,44 @@ pub(in crate::config) fn describe_row<'n, T>(
 }
 
 /// A key whose field is `None` if it is absent or invalid.
-pub(in crate::config) struct Plain<F> {
+#[derive(Debug)]
+pub struct Plain<F> {
     form: F,
     need: KeyRequirement,
     default: Option<Json>,
 }
 
-pub(in crate::config) fn required<F>(form: F) -> Plain<F> {
+/// A key that is reported if it is missing.
+pub fn required<F>(form: F) -> Plain<F> {
     Plain { form, need: KeyRequirement::Required, default: None }
 }
 
-pub(in crate::config) fn optional<F>(form: F) -> Plain<F> {
+/// A key that may be omitted.
+pub fn optional<F>(form: F) -> Plain<F> {
     Plain { form, need: KeyRequirement::Optional, default: None }
 }
 
 /// One of several keys, of which a map needs exactly one. The code that uses the fields checks that.
-pub(in crate::config) fn alternative<F>(form: F) -> Plain<F> {
+pub fn alternative<F>(form: F) -> Plain<F> {
     Plain { form, need: KeyRequirement::OneOf, default: None }
 }
 
 impl<F> Plain<F> {
     /// States a default in the reference only. The code that uses the field applies it.
-    pub(in crate::config) fn documented_default(self, default: impl Into<Json>) -> Self {
+    #[must_use]
+    pub fn documented_default(self, default: impl Into<Json>) -> Self {
         Self { default: Some(default.into()), ..self }
+    }
+
+    /// Like [`Plain::documented_default`], for a duration.
+    #[must_use]
+    pub fn documented_duration(self, default: Duration) -> Self {
+        self.documented_default(format_duration(default))
+    }
+
+    /// Leaves an optional key's value unread, and keeps the key too, for reporting at its position.
+    pub fn with_key(self) -> WithKey<F> {
+        WithKey(self)
     }
 }
 
@@ -80,19 +99,41 @@ impl<'n, F: Form<'n>> Row<'n> for Plain<F> {
         &self,
         name: &'static str,
         map: &mut MapReader<'n>,
-        folder: &BaseDir<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) -> Self::Field {
         let is_required = self.need == KeyRequirement::Required;
         let node = if is_required { map.require(name, sink) } else { map.get(name) };
-        self.form.read(node?, folder, sink)
+        self.form.read(node?, sink)
     }
 }
 
-pub(in crate::config) struct Defaulted<F>(F, Json);
+/// See [`Plain::with_key`].
+#[derive(Debug)]
+pub struct WithKey<F>(Plain<F>);
+
+impl<'n, F: Form<'n>> Row<'n> for WithKey<F> {
+    type Field = Option<(&'n Key, &'n Node)>;
+
+    fn describe(&self, name: &'static str, about: &'static str) -> Vec<KeySchema> {
+        self.0.describe(name, about)
+    }
+
+    fn take(
+        &self,
+        name: &'static str,
+        map: &mut MapReader<'n>,
+        _: &mut DiagnosticSink<'_>,
+    ) -> Self::Field {
+        map.entry(name)
+    }
+}
+
+/// See [`or`].
+#[derive(Debug)]
+pub struct Defaulted<F>(F, Json);
 
 /// An optional key with a default, which is a scalar as a user would write it.
-pub(in crate::config) fn or<F>(form: F, default: impl Into<Json>) -> Defaulted<F> {
+pub fn or<F>(form: F, default: impl Into<Json>) -> Defaulted<F> {
     Defaulted(form, default.into())
 }
 
@@ -107,11 +148,10 @@ impl<'n, T, F: for<'any> Form<'any, Value = T>> Row<'n> for Defaulted<F> {
         &self,
         name: &'static str,
         map: &mut MapReader<'n>,
-        folder: &BaseDir<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) -> T {
         let Self(form, default) = self;
-        let given = map.get(name).and_then(|node| form.read(node, folder, sink));
+        let given = map.get(name).and_then(|node| form.read(node, sink));
         given.unwrap_or_else(|| {
             let scalar = match default {
                 Json::Bool(value) => ScalarValue::Bool(*value),
@@ -119,15 +159,17 @@ impl<'n, T, F: for<'any> Form<'any, Value = T>> Row<'n> for Defaulted<F> {
                 other => other.as_i64().map_or(ScalarValue::Null, ScalarValue::Int),
             };
             let node = Node { span: 0..0, kind: YamlValue::Scalar(scalar, Style::Plain) };
-            form.read(&node, folder, sink).expect("a default fits its form")
+            form.read(&node, sink).expect("a default fits its form")
         })
     }
 }
 
-pub(in crate::config) struct Section<K>(PhantomData<K>);
+/// See [`section`].
+#[derive(Debug)]
+pub struct Section<K>(PhantomData<K>);
 
 /// An optional map of further keys. If it is omitted, they have their defaults.
-pub(in crate::config) fn section<K>() -> Section<K> {
+pub fn section<K>() -> Section<K> {
     Section(PhantomData)
 }
 
@@ -142,17 +184,18 @@ impl<'n, K: Keys<'n>> Row<'n> for Section<K> {
         &self,
         name: &'static str,
         map: &mut MapReader<'n>,
-        folder: &BaseDir<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) -> K {
-        optional(nested()).take(name, map, folder, sink).unwrap_or_else(K::omitted)
+        optional(nested()).take(name, map, sink).unwrap_or_else(K::omitted)
     }
 }
 
-pub(in crate::config) struct Flattened<K>(PhantomData<K>);
+/// See [`flatten`].
+#[derive(Debug)]
+pub struct Flattened<K>(PhantomData<K>);
 
 /// The keys of another declaration, in the same map.
-pub(in crate::config) fn flatten<K>() -> Flattened<K> {
+pub fn flatten<K>() -> Flattened<K> {
     Flattened(PhantomData)
 }
 
@@ -163,19 +206,14 @@ impl<'n, K: Keys<'n>> Row<'n> for Flattened<K> {
         K::describe()
     }
 
-    fn take(
-        &self,
-        _: &'static str,
-        map: &mut MapReader<'n>,
-        folder: &BaseDir<'_>,
-        sink: &mut DiagnosticSink<'_>,
-    ) -> K {
-        K::take(map, folder, sink)
+    fn take(&self, _: &'static str, map: &mut MapReader<'n>, sink: &mut DiagnosticSink<'_>) -> K {
+        K::take(map, sink)
     }
 }
 
 /// A reserved key, which is reported as not supported yet.
-pub(in crate::config) struct Reserved;
+#[derive(Debug)]
+pub struct Reserved;
 
 impl<'n> Row<'n> for Reserved {
     type Field = ();
@@ -184,13 +222,7 @@ impl<'n> Row<'n> for Reserved {
         Vec::new()
     }
 
-    fn take(
-        &self,
-        name: &'static str,
-        map: &mut MapReader<'n>,
-        _: &BaseDir<'_>,
-        sink: &mut DiagnosticSink<'_>,
-    ) {
+    fn take(&self, name: &'static str, map: &mut MapReader<'n>, sink: &mut DiagnosticSink<'_>) {
         map.reject_unsupported(&[name], sink);
     }
 }
