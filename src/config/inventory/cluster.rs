@@ -37,12 +37,11 @@ use quorate_domain::{
 keys! {
     pub(in crate::config) struct ClusterKeys<'n> {
         /// The cluster's name. Must be unique.
-        name: Option<String> = required(parsed(ValueSchema::name(NamingConvention::Kebab), read_kebab_name));
+        name: Option<String> = required(parsed(KEBAB_NAME, read_kebab_name));
         /// Selects the alerts that belong to this cluster. Required if there are several clusters.
         r#match: Option<Matchers> = optional(MATCHERS);
         /// Custom labels, available as `cluster.labels` in expressions.
-        labels: Option<BTreeMap<String, String>> =
-            optional(parsed(|| ValueSchema::map(ValueSchema::TEXT), |node, sink| Some(entry::labels(node, sink))));
+        labels: Option<BTreeMap<String, String>> = optional(Map(TEXT));
         /// The shard that manages this cluster. Each shard needs a replica. Ignored with the embedded store.
         shard: Option<String> = optional(parsed(NAME, read_kebab_name)).documented_default(DEFAULT_SHARD);
         /// `observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without
@@ -50,15 +49,13 @@ keys! {
         mode: Mode = or(one_of(Mode::ALL, Mode::label), "propose");
         /// The exceptions to `mode`, by playbook and node. The first entry that matches a run decides. It has no effect
         /// in `observe` mode.
-        policy: Option<Vec<PolicyEntry>> =
-            optional(parsed(entry::policy_schema, |node, sink| Some(entry::policy(node, sink))));
+        policy: Option<Vec<PolicyEntry>> = optional(entry::POLICY);
         /// What opens the incidents of the built-in repairs. With `probes`, they also start while monitoring is down.
         /// Responses without `watch: auto` keep their own triggers.
-        triggers: Option<Triggers> =
-            optional(parsed(entry::triggers_schema, entry::triggers)).documented_default(["alerts"]);
+        triggers: Option<Triggers> = optional(entry::TRIGGERS).documented_default(["alerts"]);
         /// The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs
         /// approval.
-        loss_budget: Option<LossBudget> = optional(parsed(entry::loss_budget_schema, entry::loss_budget));
+        loss_budget: Option<LossBudget> = optional(entry::LOSS_BUDGET);
         /// The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes.
         etcd: Option<&'n Node> = optional(part("etcd"));
         /// The cluster's hosts, by name. Required with `etcd.members`, except with layout `statefulset`, which has no
@@ -73,8 +70,7 @@ keys! {
         /// where it is the cluster that runs the etcd pods.
         kubernetes: Option<&'n Node> = optional(KubernetesKeys::schema);
         /// The limits on nodes that quorate cordons, taints, drains or deletes without approval.
-        disruption_budget: Option<DisruptionBudget> =
-            optional(parsed(entry::disruption_budget_schema, |node, sink| Some(entry::disruption_budget(node, sink))));
+        disruption_budget: Option<DisruptionBudget> = optional(entry::DISRUPTION_BUDGET);
         /// The Prometheus server that monitors this cluster.
         prometheus: Option<&'n Node> = optional(part("prometheus"));
         /// The cluster's Alertmanager, which quorate queries for firing alerts and silences.

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use super::{
     codes,
     expr::{CompileProblem, Expr, Schema, Substitutions, Template, Type, reply::dotted_names},
-    form::{KeySchema, ValueSchema, optional_key},
+    form::ValueSchema,
     playbook::{parse::compile_expression, reads::ExpressionMut},
     yaml::{
         Key, Node, locate,
@@ -21,13 +21,18 @@ use super::{
 const DEFINITIONS_MAX: usize = 16;
 
 /// The pattern of a name with an optional parameter.
-pub(super) const KEY_PATTERN: &str = r"^[a-z][a-z0-9_]{0,62}(\[[a-z][a-z0-9_]{0,62}\])?$";
+const KEY_PATTERN: &str = r"^[a-z][a-z0-9_]{0,62}(\[[a-z][a-z0-9_]{0,62}\])?$";
+
+/// The schema of a `let` whose names can have a parameter.
+pub(super) fn schema() -> ValueSchema {
+    schema_with_names(KEY_PATTERN)
+}
 
 /// The schema of a `let` whose keys match `pattern`.
-pub(super) fn key_schema(pattern: &'static str, about: &'static str) -> KeySchema {
+pub(super) fn schema_with_names(pattern: &'static str) -> ValueSchema {
     let expression =
         ValueSchema::Either(vec![ValueSchema::Text("an expression", None), ValueSchema::Bool]);
-    optional_key("let", ValueSchema::Map(Some(pattern), Box::new(expression)), about)
+    ValueSchema::Map(Some(pattern), Box::new(expression))
 }
 
 /// Splits `name[parameter]`.

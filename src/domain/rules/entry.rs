@@ -1,17 +1,22 @@
-//! Readers for the cluster settings that the inventory and scenarios share.
+//! The forms of the cluster settings that the inventory and scenarios share.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+use std::{ops::RangeInclusive, time::Duration};
 
 use super::{
     codes,
-    form::{ValueSchema, alternative_key, optional_key, required_key},
-    response::parse::guards::{NODE_COUNT_RANGE, parse_node_limit},
+    form::{ValueSchema, alternative_key},
+    keys::{
+        Keys as _,
+        forms::{AtLeastOne, Form as _, List, NonEmpty, Parsed, parsed},
+        keys,
+    },
+    response::{
+        NodeLimit,
+        parse::guards::{CountOrPercentage, NODE_COUNT_RANGE},
+    },
     yaml::{
         Node,
-        read::{
-            DiagnosticSink, MapReader, NamingConvention, duration, first_line_span, int, list,
-            read_keyword, text,
-        },
+        read::{DiagnosticSink, MapReader, duration, first_line_span, int, text},
     },
 };
 use crate::{
@@ -24,17 +29,49 @@ use crate::{
 const LOSS_WINDOW_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_hours(24);
 
-/// Reads a map of label names to string values.
-pub fn labels(node: &Node, sink: &mut DiagnosticSink<'_>) -> BTreeMap<String, String> {
-    let Some(mut fields) = MapReader::of(node, sink) else { return BTreeMap::new() };
-    let pairs = fields.take_remaining().into_iter();
-    pairs
-        .filter_map(|(key, value)| Some((key.name.clone(), text(value, sink)?.to_owned())))
-        .collect()
+const NODE_LIMIT: CountOrPercentage =
+    CountOrPercentage(NODE_COUNT_RANGE, "a percentage, such as 10%");
+
+/// A loss budget: either `{revisions: 100}` or `{window: 30s}`.
+pub const LOSS_BUDGET: Parsed<LossBudget, fn() -> ValueSchema> =
+    parsed(loss_budget_schema, loss_budget);
+/// A disruption budget. Omitted keys keep their defaults.
+pub const DISRUPTION_BUDGET: Parsed<DisruptionBudget, fn() -> ValueSchema> =
+    parsed(DisruptionKeys::schema, disruption_budget);
+/// A list such as `[alerts, probes]`.
+pub const TRIGGERS: Parsed<Triggers, NonEmpty<&[&str]>> =
+    parsed(NonEmpty(Triggers::WORDS), triggers);
+/// The entries of `policy`. Their playbooks are checked once the rules are loaded.
+pub const POLICY: List<Parsed<PolicyEntry, fn() -> ValueSchema>> =
+    List(parsed(PolicyKeys::schema, policy_entry));
+
+keys! {
+    struct DisruptionKeys {
+        /// How many nodes may be out of service at once. A percentage above 0 allows at least one.
+        nodes: Option<NodeLimit> = optional(NODE_LIMIT).documented_default("10%");
+        /// How many nodes of one zone may be out of service at once. Whatever its value, ready nodes are disrupted in
+        /// one zone at a time.
+        per_zone: Option<NodeLimit> = optional(NODE_LIMIT);
+        /// How many nodes may be disrupted in an hour before the circuit breaker trips. A percentage above 0 allows at
+        /// least two.
+        per_hour: Option<NodeLimit> = optional(NODE_LIMIT).documented_default("10%");
+    }
+
+    struct PolicyKeys<'n> {
+        /// The playbooks that the entry applies to. By default, all. Required with `mode: auto`.
+        playbooks: Option<Vec<&'n str>> = optional(AtLeastOne(
+            List(KEBAB_NAME),
+            "`playbooks` is empty",
+            "name a playbook, or remove `playbooks` to match all",
+        ));
+        /// A Kubernetes label selector. The entry then applies only to runs about such a node.
+        nodes: Option<LabelSelector> = optional(parsed(TEXT, label_selector));
+        /// `auto` runs unattended, `propose` requests approval, and `observe` turns the repair off.
+        mode: Option<Mode> = required(one_of(Mode::ALL, Mode::label));
+    }
 }
 
-/// Reads a loss budget: either `{revisions: 100}` or `{window: 30s}`.
-pub fn loss_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<LossBudget> {
+fn loss_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<LossBudget> {
     let mut fields = MapReader::of(node, sink)?;
     let [revisions, window] = ["revisions", "window"].map(|key| fields.get(key));
     let span = fields.span.clone();
@@ -53,9 +90,8 @@ pub fn loss_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<LossBud
     }
 }
 
-/// The schema of the value that [`loss_budget`] reads.
 #[rustfmt::skip]
-pub fn loss_budget_schema() -> ValueSchema {
+fn loss_budget_schema() -> ValueSchema {
     ValueSchema::Keys(vec![
         alternative_key("window", ValueSchema::Duration(LOSS_WINDOW_RANGE), "The longest period of writes that may be lost."),
         alternative_key("revisions", ValueSchema::Int(0..=i64::MAX), "The most revisions that may be lost, compared with the upper \
@@ -63,42 +99,18 @@ pub fn loss_budget_schema() -> ValueSchema {
     ])
 }
 
-/// Reads a disruption budget. Omitted keys keep their defaults.
-pub fn disruption_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> DisruptionBudget {
-    let usual = DisruptionBudget::default();
-    let Some(mut fields) = MapReader::of(node, sink) else { return usual };
-    let [nodes, per_zone, per_hour] = ["nodes", "per_zone", "per_hour"]
-        .map(|key| parse_node_limit(fields.get(key)?, &NODE_COUNT_RANGE, sink));
-    fields.finish(sink);
-    DisruptionBudget {
-        nodes: nodes.unwrap_or(usual.nodes),
-        per_zone,
-        per_hour: per_hour.unwrap_or(usual.per_hour),
-    }
+fn disruption_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<DisruptionBudget> {
+    let (keys, usual) = (DisruptionKeys::read(node, sink)?, DisruptionBudget::default());
+    Some(DisruptionBudget {
+        nodes: keys.nodes.unwrap_or(usual.nodes),
+        per_zone: keys.per_zone,
+        per_hour: keys.per_hour.unwrap_or(usual.per_hour),
+    })
 }
 
-/// The schema of the value that [`disruption_budget`] reads.
-#[rustfmt::skip]
-pub fn disruption_budget_schema() -> ValueSchema {
-    let limit = || ValueSchema::Either(vec![ValueSchema::unsigned_int(NODE_COUNT_RANGE), ValueSchema::Text("a percentage, such as 10%", Some("^[0-9]+%$"))]);
-    ValueSchema::Keys(vec![
-        optional_key("nodes", limit(), "How many nodes may be out of service at once. A percentage above 0 allows at least one.").with_default("10%"),
-        optional_key("per_zone", limit(), "How many nodes of one zone may be out of service at once. Whatever its value, ready \
-            nodes are disrupted in one zone at a time."),
-        optional_key("per_hour", limit(), "How many nodes may be disrupted in an hour before the circuit breaker trips. A percentage \
-            above 0 allows at least two.").with_default("10%"),
-    ])
-}
-
-/// Reads `triggers`, such as `[alerts, probes]`.
-pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> {
-    let items = list(node, sink)?;
-    if items.is_empty() {
-        let help = "use `[alerts, probes]`; to start no repairs, set `mode: observe`";
-        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "`triggers` is empty", help);
-    }
-    let words: Vec<_> =
-        items.iter().filter_map(|item| read_keyword(item, Triggers::WORDS, sink)).collect();
+fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> {
+    let help = "use `[alerts, probes]`; to start no repairs, set `mode: observe`";
+    let words = AtLeastOne(List(Triggers::WORDS), "`triggers` is empty", help).read(node, sink)?;
     match (words.contains(&"alerts"), words.contains(&"probes")) {
         (true, true) => Some(Triggers::Both),
         (true, false) => Some(Triggers::Alerts),
@@ -107,53 +119,22 @@ pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> 
     }
 }
 
-/// The schema of the value that [`triggers`] reads.
-pub fn triggers_schema() -> ValueSchema {
-    ValueSchema::non_empty_list(ValueSchema::one_of_strings(Triggers::WORDS))
-}
-
-/// Reads `policy`. Its playbooks are checked once the rules are loaded.
-pub fn policy(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<PolicyEntry> {
-    let items = list(node, sink).unwrap_or_default();
-    items.iter().filter_map(|item| policy_entry(item, sink)).collect()
-}
-
 fn policy_entry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PolicyEntry> {
-    let mut fields = MapReader::of(node, sink)?;
-    let (named, nodes) = (fields.get("playbooks"), fields.get("nodes"));
-    let mode_at = fields.require("mode", sink);
-    fields.finish(sink);
-    let items = named.and_then(|node| list(node, sink));
-    if let Some(node) = named.filter(|_| items.is_some_and(<[Node]>::is_empty)) {
-        let help = "name a playbook, or remove `playbooks` to match all";
-        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "`playbooks` is empty", help);
-    }
-    let each = items.unwrap_or_default().iter();
-    let each = each.filter_map(|item| NamingConvention::Kebab.read(item, sink));
-    let playbooks = each.map(PlaybookName::from).collect();
-    let nodes = nodes.and_then(|node| {
-        let parsed = LabelSelector::parse(text(node, sink)?);
-        let help = "write it as for `kubectl get nodes -l`, such as \"role=database\" or \"pool in (web, batch), !gpu\"";
-        let report = |error| sink.add_help(&codes::BAD_SELECTOR, &node.span, format!("invalid selector: {error}"), help);
-        parsed.map_err(report).ok()
-    });
-    let mode = Mode::parse(read_keyword(mode_at?, &Mode::ALL.map(Mode::label), sink)?)?;
-    if mode == Mode::Auto && named.is_none() {
+    let PolicyKeys { playbooks, nodes, mode } = PolicyKeys::read(node, sink)?;
+    if mode? == Mode::Auto && node.get("playbooks").is_none() {
         let help = "add `playbooks: [NAME, …]`; `quorate policy` lists the names";
         let message = "`mode: auto` must name its playbooks";
-        sink.add_help(&codes::MISSING_KEY, &mode_at?.span, message, help);
+        sink.add_help(&codes::MISSING_KEY, &node.get("mode")?.span, message, help);
     }
-    Some(PolicyEntry { playbooks, nodes, mode })
+    let playbooks = playbooks.into_iter().flatten().map(PlaybookName::from).collect();
+    Some(PolicyEntry { playbooks, nodes, mode: mode? })
 }
 
-/// The schema of the value that [`policy`] reads.
-#[rustfmt::skip]
-pub fn policy_schema() -> ValueSchema {
-    ValueSchema::list(ValueSchema::Keys(vec![
-        optional_key("playbooks", ValueSchema::non_empty_list(ValueSchema::name(NamingConvention::Kebab)), "The playbooks that the entry \
-            applies to. By default, all. Required with `mode: auto`."),
-        optional_key("nodes", ValueSchema::TEXT, "A Kubernetes label selector. The entry then applies only to runs about such a node."),
-        required_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "`auto` runs unattended, `propose` requests \
-            approval, and `observe` turns the repair off."),
-    ]))
+fn label_selector(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<LabelSelector> {
+    let parsed = LabelSelector::parse(text(node, sink)?);
+    let help = "write it as for `kubectl get nodes -l`, such as \"role=database\" or \"pool in (web, batch), !gpu\"";
+    let report = |error| {
+        sink.add_help(&codes::BAD_SELECTOR, &node.span, format!("invalid selector: {error}"), help);
+    };
+    parsed.map_err(report).ok()
 }

@@ -1,9 +1,8 @@
 //! Describes the keys of each file format, for generating JSON Schemas and reference pages.
 //!
-//! Files are validated by the parsers, not by these descriptions. Each format's description is next to its parser, and
-//! uses the parser's bounds, defaults and enum values. `tests/it/config/schemas/drift.rs` checks that both have the
-//! same keys. A description accepts everything that its parser does, but only the parser checks types and dependencies
-//! between keys.
+//! Most descriptions come from a `keys!` declaration, together with their reader. The others are next to a
+//! hand-written parser, and `tests/it/config/schemas/drift.rs` checks that both have the same keys. A description
+//! accepts everything that its parser does, but only the parser checks types and dependencies between keys.
 
 use std::time::Duration;
 

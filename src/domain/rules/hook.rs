@@ -5,17 +5,31 @@ use std::ops::Range;
 use super::{
     codes,
     document::DocumentHeader,
-    form::{FileSchema, ValueSchema, alternative_key, optional_key, required_key},
+    form::FileSchema,
+    keys::{Keys as _, keys},
     playbook::{
         parse::grammar::{step_list_schema, step_schema_parts},
         phases::{self, list_items},
     },
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, NamingConvention, suggest, text},
+        read::{DiagnosticSink, NamingConvention, suggest, text},
     },
 };
 use crate::rules::action::Catalogue;
+
+keys! {
+    struct HookKeys<'n> {
+        /// The playbook to extend. By default, every playbook that uses the phase.
+        playbook: Option<&'n Node> = optional(Unread(KEBAB_NAME));
+        /// The phase that the steps precede. With `playbook`, it can also be a top-level step.
+        before: Option<&'n Node> = alternative(Unread(TEXT));
+        /// The phase or top-level step that the steps follow.
+        after: Option<&'n Node> = alternative(Unread(TEXT));
+        /// The steps to add, written as in a playbook. They can read the outputs of earlier steps.
+        steps: Option<&'n Node> = required(step_list_schema);
+    }
+}
 
 /// Where a hook's steps go, relative to its anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +63,7 @@ impl<'d> Hook<'d> {
         file: usize,
         sink: &mut DiagnosticSink<'d>,
     ) -> Option<Self> {
-        let mut fields = MapReader::of(head.spec, sink)?;
-        let playbook = fields.get("playbook");
-        let (before, after) = (fields.get("before"), fields.get("after"));
-        let steps = fields.require("steps", sink);
-        fields.finish(sink);
+        let HookKeys { playbook, before, after, steps } = HookKeys::read(head.spec, sink)?;
         let (position, anchor) = match (before, after) {
             (Some(anchor), None) => (HookPosition::Before, anchor),
             (None, Some(anchor)) => (HookPosition::After, anchor),
@@ -132,13 +142,6 @@ fn anchor_name(item: &Node) -> Option<&str> {
 }
 
 /// The keys of a hook.
-#[rustfmt::skip]
 pub fn hook_schema(catalogue: &Catalogue) -> FileSchema {
-    let spec = vec![
-        optional_key("playbook", ValueSchema::name(NamingConvention::Kebab), "The playbook to extend. By default, every playbook that uses the phase."),
-        alternative_key("before", ValueSchema::TEXT, "The phase that the steps precede. With `playbook`, it can also be a top-level step."),
-        alternative_key("after", ValueSchema::TEXT, "The phase or top-level step that the steps follow."),
-        required_key("steps", step_list_schema(), "The steps to add, written as in a playbook. They can read the outputs of earlier steps."),
-    ];
-    FileSchema::for_rule_document("Hook", spec, step_schema_parts(catalogue))
+    FileSchema::for_rule_document("Hook", HookKeys::describe(), step_schema_parts(catalogue))
 }

@@ -7,13 +7,19 @@ use super::{
     document::DocumentHeader,
     expr::Value,
     form::{FileSchema, KeySchema, ValueSchema, optional_key, required_key},
+    keys::{Keys as _, forms::Form as _, keys},
     playbook::{
         model::{Arg, DestructionLevel, Playbook},
         parse::{TIMEOUT_RANGE, call::check_callee_param, literal_value, sha256_hex},
     },
     response::{
         ModeOverride, Rung,
-        parse::{self, grammar as response_keys, guards},
+        parse::{
+            self, ApprovalKeys, GraceKeys,
+            concurrency::CONCURRENCY,
+            grammar as response_keys,
+            guards::{self, GuardKeys},
+        },
     },
     yaml::{
         Node,
@@ -89,15 +95,25 @@ pub(super) struct Override<'d> {
     impact: Option<&'d Node>,
 }
 
-/// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
-#[derive(Debug)]
-struct RungChange<'d> {
-    playbook: Option<&'d Node>,
-    rung: Option<&'d Node>,
-    after: Option<&'d Node>,
-    mode: Option<&'d Node>,
-    params: Option<&'d Node>,
-    timeout: Option<&'d Node>,
+keys! {
+    /// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
+    #[derive(Debug)]
+    struct RungChange<'n> {
+        /// Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to
+        /// all rungs.
+        playbook: Option<&'n Node> = optional(Unread(KEBAB_NAME));
+        /// Limits them to the rung at this position, counted from 1 without the `optional` rungs.
+        rung: Option<&'n Node> = optional(Unread(1..=u32::MAX));
+        /// The minimum time between confirming the failure and running the rung.
+        after: Option<&'n Node> = optional(Unread(parse::DURATION_RANGE));
+        /// Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing,
+        /// and applies to an `optional` rung only with `playbook`.
+        mode: Option<&'n Node> = optional(Unread(one_of(Mode::ALL, Mode::label)));
+        /// Parameter values. They also apply to `quorate plan` and `quorate run`.
+        params: Option<&'n Node> = optional(ANY_MAP);
+        /// The time limit for every run of the rung's playbook, also one that is started by hand.
+        timeout: Option<&'n Node> = optional(Unread(TIMEOUT_RANGE));
+    }
 }
 
 impl<'d> Override<'d> {
@@ -111,7 +127,7 @@ impl<'d> Override<'d> {
         let response = fields.require("response", sink);
         let clusters = fields.get("clusters").map(|node| read_cluster_names(node, sink));
         let is_disabled = fields.get("disabled").and_then(|node| boolean(node, sink));
-        let mut changes = vec![RungChange::from_fields(&mut fields)];
+        let mut changes = vec![RungChange::take(&mut fields, sink)];
         let [ladder, watch, grace, guards, concurrency, approval] =
             ["ladder", "watch", "grace", "guards", "concurrency", "approval"]
                 .map(|key| fields.get(key));
@@ -157,7 +173,7 @@ impl<'d> Override<'d> {
         if let Some(new) = self.guards.and_then(|node| guards::read(node, &response.guards, sink)) {
             response.guards = new;
         }
-        let concurrency = self.concurrency.and_then(|node| parse::concurrency::read(node, sink));
+        let concurrency = self.concurrency.and_then(|node| CONCURRENCY.read(node, sink));
         response.concurrency = concurrency.or(response.concurrency);
         let approval =
             self.approval.and_then(|node| parse::parse_approval(node, response.approval, sink));
@@ -180,17 +196,9 @@ impl<'d> Override<'d> {
 }
 
 impl<'d> RungChange<'d> {
-    fn from_fields(fields: &mut MapReader<'d>) -> Self {
-        let [playbook, rung, after, mode, params, timeout] =
-            ["playbook", "rung", "after", "mode", "params", "timeout"].map(|key| fields.get(key));
-        Self { playbook, rung, after, mode, params, timeout }
-    }
-
     /// Reads an entry of `ladder`, which must select its rungs.
     fn parse_ladder_entry(node: &'d Node, sink: &mut DiagnosticSink<'_>) -> Option<Self> {
-        let mut fields = MapReader::of(node, sink)?;
-        let change = Self::from_fields(&mut fields);
-        fields.finish(sink);
+        let change = Self::read(node, sink)?;
         if change.playbook.or(change.rung).is_none() {
             let message = "`playbook` or `rung` is missing here";
             sink.add_help(&codes::MISSING_KEY, &node.span, message, "name the rung to change");
@@ -387,29 +395,21 @@ pub(super) fn apply_overrides(
 pub fn override_schema() -> FileSchema {
     let name = || ValueSchema::name(NamingConvention::Kebab);
     let optional = |keys: Vec<KeySchema>| ValueSchema::Keys(keys.into_iter().map(|one| optional_key(one.name, one.form, one.about)).collect());
-    let change = || vec![
-        optional_key("playbook", name(), "Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to all rungs."),
-        optional_key("rung", ValueSchema::unsigned_int(1..=u32::MAX), "Limits them to the rung at this position, counted from 1 without the `optional` rungs."),
-        optional_key("after", ValueSchema::Duration(parse::DURATION_RANGE), "The minimum time between confirming the failure and running the rung."),
-        optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing, and applies to an `optional` rung only with `playbook`."),
-        optional_key("params", ValueSchema::map(ValueSchema::Anything), "Parameter values. They also apply to `quorate plan` and `quorate run`."),
-        optional_key("timeout", ValueSchema::Duration(TIMEOUT_RANGE), "The time limit for every run of the rung's playbook, also one that is started by hand."),
-    ];
     let mut spec = vec![
         required_key("response", name(), "The response to change. Settings that the override omits keep their values."),
         optional_key("clusters", ValueSchema::non_empty_list(name()), "The clusters that it applies to. By default, all of them."),
         optional_key("disabled", ValueSchema::Bool, "Whether the response is turned off.").with_default(false),
     ];
-    spec.extend(change());
+    spec.extend(RungChange::describe());
     spec.extend([
-        optional_key("ladder", ValueSchema::list(ValueSchema::Keys(change())), "Changes to several rungs. Each entry needs `playbook` or `rung`."),
+        optional_key("ladder", ValueSchema::list(RungChange::schema()), "Changes to several rungs. Each entry needs `playbook` or `rung`."),
         optional_key("watch", parse::watch::schema(), "As in a response. `true` and `false` take precedence over the cluster's `triggers`."),
-        optional_key("grace", optional(response_keys::grace_keys()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
-        optional_key("guards", optional(response_keys::guard_keys()), "As in a response."),
-        optional_key("concurrency", parse::concurrency::schema(), "As in a response. It replaces the whole setting."),
+        optional_key("grace", optional(GraceKeys::describe()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
+        optional_key("guards", optional(GuardKeys::describe()), "As in a response."),
+        optional_key("concurrency", CONCURRENCY.schema(), "As in a response. It replaces the whole setting."),
         response_keys::return_key(),
         response_keys::impact_key(),
-        optional_key("approval", optional(response_keys::approval_keys()), "As in a response."),
+        optional_key("approval", optional(ApprovalKeys::describe()), "As in a response."),
     ]);
     FileSchema::for_rule_document("Override", spec, Vec::new())
 }

@@ -50,25 +50,32 @@ pub fn describe_row<'n, T>(
 pub struct Plain<F> {
     form: F,
     need: KeyRequirement,
+    is_enforced: bool,
     default: Option<Json>,
 }
 
 /// A key that is reported if it is missing.
 pub fn required<F>(form: F) -> Plain<F> {
-    Plain { form, need: KeyRequirement::Required, default: None }
+    Plain { is_enforced: true, ..optional(form).documented_as_required() }
 }
 
 /// A key that may be omitted.
 pub fn optional<F>(form: F) -> Plain<F> {
-    Plain { form, need: KeyRequirement::Optional, default: None }
+    Plain { form, need: KeyRequirement::Optional, is_enforced: false, default: None }
 }
 
 /// One of several keys, of which a map needs exactly one. The code that uses the fields checks that.
 pub fn alternative<F>(form: F) -> Plain<F> {
-    Plain { form, need: KeyRequirement::OneOf, default: None }
+    Plain { need: KeyRequirement::OneOf, ..optional(form) }
 }
 
 impl<F> Plain<F> {
+    /// Marks the key as required in the reference only. The code that uses the field reports it if it is missing.
+    #[must_use]
+    pub fn documented_as_required(self) -> Self {
+        Self { need: KeyRequirement::Required, ..self }
+    }
+
     /// States a default in the reference only. The code that uses the field applies it.
     #[must_use]
     pub fn documented_default(self, default: impl Into<Json>) -> Self {
@@ -101,8 +108,7 @@ impl<'n, F: Form<'n>> Row<'n> for Plain<F> {
         map: &mut MapReader<'n>,
         sink: &mut DiagnosticSink<'_>,
     ) -> Self::Field {
-        let is_required = self.need == KeyRequirement::Required;
-        let node = if is_required { map.require(name, sink) } else { map.get(name) };
+        let node = if self.is_enforced { map.require(name, sink) } else { map.get(name) };
         self.form.read(node?, sink)
     }
 }
@@ -156,7 +162,8 @@ impl<'n, T, F: for<'any> Form<'any, Value = T>> Row<'n> for Defaulted<F> {
             let scalar = match default {
                 Json::Bool(value) => ScalarValue::Bool(*value),
                 Json::String(text) => ScalarValue::Str(text.clone()),
-                other => other.as_i64().map_or(ScalarValue::Null, ScalarValue::Int),
+                Json::Number(number) => number.as_i64().map_or(ScalarValue::Null, ScalarValue::Int),
+                Json::Null | Json::Array(_) | Json::Object(_) => ScalarValue::Null,
             };
             let node = Node { span: 0..0, kind: YamlValue::Scalar(scalar, Style::Plain) };
             form.read(&node, sink).expect("a default fits its form")

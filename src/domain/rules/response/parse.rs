@@ -12,6 +12,7 @@ use crate::{
         definitions::Definitions,
         document::DocumentHeader,
         expr::{Expr, Schema, Template},
+        keys::{Keys as _, forms::Form as _, keys, require},
         playbook::{
             escaping::EscapingPolicy,
             model::Arg,
@@ -23,7 +24,7 @@ use crate::{
         yaml::{
             Node, YamlValue, locate,
             read::{
-                Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, count, duration,
+                Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, duration,
                 first_line_span, list, read_keyword, read_string_list, text,
             },
         },
@@ -42,8 +43,8 @@ pub(in crate::rules) const DURATION_RANGE: Bounds<Duration> =
     Duration::ZERO..=Duration::from_hours(7 * 24);
 /// The allowed range of `grace.for` and `grace.max_gap`. Below a second, they would only measure jitter.
 const GRACE_RANGE: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
-/// The allowed range of `grace.samples`.
-const GRACE_SAMPLES_RANGE: Bounds<u32> = 2..=1000;
+/// The allowed range of `approval.timeout`. It is at most a day, because the evidence becomes stale.
+const APPROVAL_TIMEOUT_RANGE: Bounds<Duration> = Duration::from_secs(10)..=Duration::from_hours(24);
 /// The default `samples`, if that many fit into the grace period.
 const DEFAULT_SAMPLES: u32 = 6;
 /// The default of `grace.max_gap` is a quarter of `grace.for`, clamped to this range. The minimum leaves room for the
@@ -54,6 +55,38 @@ const DEFAULT_MAX_GAP_RANGE: Bounds<Duration> = Duration::from_secs(15)..=Durati
 const DEFAULT_ALERT_MEMORY: Duration = Duration::from_mins(30);
 /// The default of `stale_after`: twice Alertmanager's default `repeat_interval` of 4 h, plus 5 minutes.
 const DEFAULT_STALE_AFTER: Duration = Duration::from_mins(485);
+
+keys! {
+    pub(in crate::rules) struct GraceKeys {
+        /// The length of the grace period.
+        r#for: Option<Duration> = optional(GRACE_RANGE).documented_as_required();
+        /// The minimum number of probes. By default 6, or as many as fit into `for`.
+        samples: Option<u32> = optional(2..=1000);
+        /// The maximum time between two probes. Probes run at half this interval. Must not exceed `for`. By default a
+        /// quarter of `for`, within 15 to 30 seconds.
+        max_gap: Option<Duration> = optional(GRACE_RANGE);
+    }
+
+    struct QuarantineKeys<'n> {
+        /// The condition that ends the quarantine.
+        until: Option<&'n Node> = required(CONDITION);
+        /// The minimum length of the quarantine.
+        at_least: Duration = or(DURATION_RANGE, "0s");
+        /// The maximum length of the quarantine.
+        at_most: Option<Duration> = required(DURATION_RANGE);
+    }
+
+    pub(in crate::rules) struct ApprovalKeys {
+        /// The minimum role required to approve.
+        role: Option<Role> =
+            optional(one_of(Role::ALL, Role::label)).documented_default(Approval::default().role.label());
+        /// How long to wait for approval before the run is cancelled.
+        timeout: Option<Duration> = optional(APPROVAL_TIMEOUT_RANGE).documented_duration(Approval::default().timeout);
+        /// Whether an unanswered request is renewed at its timeout, without a new notification, while the evidence is
+        /// unchanged and its repair is still the best one. After a day, a new run asks.
+        renew: Option<bool> = optional(BOOL).documented_default(Approval::default().is_renewed);
+    }
+}
 
 /// The spans of a response's references to other documents, for the cross-file checks.
 #[derive(Clone, Debug, Default)]
@@ -155,7 +188,8 @@ fn read_response_spec(
     let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
-    let concurrency = fields.get("concurrency").and_then(|node| concurrency::read(node, sink));
+    let concurrency =
+        fields.get("concurrency").and_then(|node| concurrency::CONCURRENCY.read(node, sink));
     let return_to_service =
         fields.get("return_to_service").and_then(|node| parse_return(node, sink));
     let ladder = fields.require("ladder", sink);
@@ -312,15 +346,12 @@ pub(in crate::rules) fn parse_grace(
     base: Option<Grace>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Grace> {
-    let mut fields = MapReader::of(node, sink)?;
-    let length = if base.is_some() { fields.get("for") } else { fields.require("for", sink) };
-    let [samples, gap] = ["samples", "max_gap"].map(|key| fields.get(key));
-    fields.finish(sink);
-    let r#for =
-        length.map_or(base.map(|base| base.r#for), |node| duration(node, &GRACE_RANGE, sink));
-    let samples = samples.and_then(|node| count(node, &GRACE_SAMPLES_RANGE, sink));
-    let max_gap = gap.and_then(|node| duration(node, &GRACE_RANGE, sink));
-    let r#for = r#for?;
+    let GraceKeys { r#for, samples, max_gap } = GraceKeys::read(node, sink)?;
+    if base.is_none() {
+        require(node, "for", sink);
+    }
+    let (length, gap) = (node.get("for"), node.get("max_gap"));
+    let r#for = if length.is_some() { r#for? } else { base?.r#for };
     let usual_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
     let max_gap = max_gap.unwrap_or(base.map_or(usual_gap, |base| base.max_gap).min(r#for));
     let samples = samples.unwrap_or_else(|| {
@@ -400,14 +431,15 @@ impl SharedDefinitions {
         node: &Node,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<RecoveryQuarantine> {
-        let mut rule = parse_quarantine(node, &self.schema, sink)?;
-        self.names.substitute(
-            [ExpressionMut::Expr(&mut rule.until)],
-            &self.schema,
-            &node.span,
-            sink,
-        );
-        Some(rule)
+        let QuarantineKeys { until, at_least, at_most } = QuarantineKeys::read(node, sink)?;
+        let until = until.and_then(|node| compile_condition(node, &self.schema, sink));
+        let (at_most, written) = at_most.zip(node.get("at_most"))?;
+        if at_most < at_least {
+            sink.add(&codes::OUT_OF_RANGE, &written.span, "`at_most` is shorter than `at_least`");
+        }
+        let mut until = until?;
+        self.names.substitute([ExpressionMut::Expr(&mut until)], &self.schema, &node.span, sink);
+        Some(RecoveryQuarantine { until, at_least, at_most })
     }
 
     fn read_ladder(
@@ -426,49 +458,19 @@ impl SharedDefinitions {
     }
 }
 
-fn parse_quarantine(
-    node: &Node,
-    schema: &Schema,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<RecoveryQuarantine> {
-    let mut fields = MapReader::of(node, sink)?;
-    let until =
-        fields.require("until", sink).and_then(|node| compile_condition(node, schema, sink));
-    let at_least = fields.get("at_least").and_then(|node| duration(node, &DURATION_RANGE, sink));
-    let most = fields.require("at_most", sink);
-    let at_most = most.and_then(|node| duration(node, &DURATION_RANGE, sink));
-    fields.finish(sink);
-    let at_least = at_least.unwrap_or(Duration::ZERO);
-    if let (Some(at_most), Some(node)) = (at_most, most)
-        && at_most < at_least
-    {
-        sink.add(&codes::OUT_OF_RANGE, &node.span, "`at_most` is shorter than `at_least`");
-    }
-    Some(RecoveryQuarantine { until: until?, at_least, at_most: at_most? })
-}
-
-/// Reads the `approval` map. Omitted keys keep their values from the argument `approval`.
+/// Reads `approval`. Omitted keys keep their values from `base`.
 pub(in crate::rules) fn parse_approval(
     node: &Node,
-    mut approval: Approval,
+    base: Approval,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Approval> {
-    let mut fields = MapReader::of(node, sink)?;
-    let words = Role::ALL.map(Role::label);
-    let role =
-        fields.get("role").and_then(|node| read_keyword(node, &words, sink)).and_then(Role::parse);
-    approval.role = role.unwrap_or(approval.role);
-    let timeout =
-        fields.get("timeout").and_then(|node| duration(node, &APPROVAL_TIMEOUT_RANGE, sink));
-    approval.timeout = timeout.unwrap_or(approval.timeout);
-    let is_renewed = fields.get("renew").and_then(|node| boolean(node, sink));
-    approval.is_renewed = is_renewed.unwrap_or(approval.is_renewed);
-    fields.finish(sink);
-    Some(approval)
+    let keys = ApprovalKeys::read(node, sink)?;
+    Some(Approval {
+        role: keys.role.unwrap_or(base.role),
+        timeout: keys.timeout.unwrap_or(base.timeout),
+        is_renewed: keys.renew.unwrap_or(base.is_renewed),
+    })
 }
-
-/// The allowed range of `approval.timeout`. It is at most a day, because the evidence becomes stale.
-const APPROVAL_TIMEOUT_RANGE: Bounds<Duration> = Duration::from_secs(10)..=Duration::from_hours(24);
 
 fn parse_rungs(
     node: &Node,

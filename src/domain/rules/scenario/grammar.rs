@@ -1,139 +1,90 @@
-//! The schema and documentation of a scenario's keys.
-
-use strum::VariantNames;
+//! The schema of a scenario, with the keys that are read by hand instead of from a `keys!` declaration.
 
 use super::{
-    ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand,
+    ReplySource, ScenarioCluster, ScenarioCommand,
     expect::{ENUM_FACTS, METRIC_VALUE_RANGE},
     names::SCENARIO_TIME_RANGE,
-    parse::DEFAULT_HEALTHY_FOR,
-    query,
+    object::ObjectKeys,
+    parse::{EtcdKeys, ScenarioKeys},
+    query::QueryKeys,
     state::{
         API_WORDS, CERTIFICATE_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS,
         NODE_WORDS, PLANE_WORDS,
     },
-    timeline::{ALERT_COPIES_RANGE, FAIL_TIMES_RANGE, REVISIONS_MAX},
+    timeline::{AlertKeys, FailKeys, REVISIONS_MAX},
 };
 use crate::{
     inventory::Mode,
     rules::{
-        action::ErrorKind,
         entry,
         form::{FileSchema, KeySchema, ValueSchema, alternative_key, optional_key, required_key},
-        vocabulary::LAYOUTS,
+        keys::{Keys as _, forms::Form as _},
         yaml::read::NamingConvention,
     },
 };
 
 /// The schema of a scenario document.
-#[rustfmt::skip]
 pub fn grammar() -> FileSchema {
-    let spec = vec![
-        required_key("response", ValueSchema::name(NamingConvention::Kebab), "The response whose incidents the expectations refer to. \
-            All loaded responses are active."),
-        optional_key("cluster", ValueSchema::Keys(cluster_keys()), "The simulated cluster."),
-        optional_key("healthy_for", ValueSchema::Duration(SCENARIO_TIME_RANGE), "How long the cluster was probed and healthy before the timeline \
-            starts. With `0s`, it is first probed when the timeline starts.").with_default_duration(DEFAULT_HEALTHY_FOR),
-        required_key("timeline", ValueSchema::list(ValueSchema::Keys(event_keys())), "The events, one per entry."),
-        required_key("expect", ValueSchema::non_empty_list(ValueSchema::Keys(expectation_keys())), "The expectations to check."),
-    ];
-    FileSchema::for_rule_document("Scenario", spec, Vec::new())
-}
-
-fn keyword_form<T>(table: &[(&'static str, T)]) -> ValueSchema {
-    ValueSchema::Words(table.iter().map(|(word, _)| *word).collect())
+    FileSchema::for_rule_document("Scenario", ScenarioKeys::describe(), Vec::new())
 }
 
 #[rustfmt::skip]
-fn cluster_keys() -> Vec<KeySchema> {
+pub(super) fn cluster_schema() -> ValueSchema {
     let (usual, names) = (ScenarioCluster::named("c1"), || ValueSchema::non_empty_list(ValueSchema::name(NamingConvention::Kebab)));
-    let etcd = vec![
-        optional_key("layout", ValueSchema::one_of_strings(LAYOUTS), "How the members are deployed.").with_default(usual.layout),
-        optional_key("members", names(), "The names of the members.").with_default(usual.members),
-        optional_key("write_rate_max", ValueSchema::unsigned_int(0..=u32::MAX), "The most revisions per second that clients can write."),
-    ];
-    vec![
+    ValueSchema::Keys(vec![
         optional_key("name", ValueSchema::name(NamingConvention::Kebab), "The name of the cluster.").with_default(usual.name.as_str()),
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").with_default(usual.mode.label()),
-        optional_key("policy", entry::policy_schema(), "As in `quorate.yaml`."),
+        optional_key("policy", entry::POLICY.schema(), "As in `quorate.yaml`."),
         optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "As in `quorate.yaml`."),
-        optional_key("triggers", entry::triggers_schema(), "As in `quorate.yaml`.").with_default(["alerts"]),
-        optional_key("loss_budget", entry::loss_budget_schema(), "As in `quorate.yaml`."),
-        optional_key("disruption_budget", entry::disruption_budget_schema(), "As in `quorate.yaml`."),
-        optional_key("etcd", ValueSchema::Keys(etcd), "The etcd settings."),
+        optional_key("triggers", entry::TRIGGERS.schema(), "As in `quorate.yaml`.").with_default(["alerts"]),
+        optional_key("loss_budget", entry::LOSS_BUDGET.schema(), "As in `quorate.yaml`."),
+        optional_key("disruption_budget", entry::DISRUPTION_BUDGET.schema(), "As in `quorate.yaml`."),
+        optional_key("etcd", EtcdKeys::schema(), "The etcd settings."),
         optional_key("nodes", names(), "The Kubernetes nodes. Without any, the cluster has no Kubernetes."),
         optional_key("zones", ValueSchema::map(ValueSchema::list(ValueSchema::TEXT)), "The nodes of each zone, by the zone's name."),
         optional_key("node_labels", ValueSchema::map(ValueSchema::map(ValueSchema::TEXT)), "The labels of each node, by the node's name."),
         optional_key("hosts", ValueSchema::map(ValueSchema::TEXT), "Additional hosts: the address of each, by name."),
         optional_key("control_planes", ValueSchema::list(ValueSchema::TEXT), "The members whose hosts run an API server."),
         optional_key("power", ValueSchema::list(ValueSchema::TEXT), "The members and nodes whose hosts have a power controller."),
-    ]
+    ])
 }
 
 #[rustfmt::skip]
-fn query_keys() -> Vec<KeySchema> {
-    let series = ValueSchema::list(ValueSchema::Keys(vec![
-        optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "The labels of the series."),
-        required_key("value", ValueSchema::Number(query::QUERY_VALUE_RANGE), "The value of the series."),
-    ]));
-    vec![
-        optional_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. Omit it for a playbook's \
-            queries, which get the latest result that `containing` allows."),
-        optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
-        required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES), series]),
-            "The query's value, the way in which it fails, or a list of series."),
-    ]
-}
-
-#[rustfmt::skip]
-fn event_keys() -> Vec<KeySchema> {
-    let member = ValueSchema::Either(vec![keyword_form(&MEMBER_WORDS), ValueSchema::Text("`laggard(N)`", Some(r"^laggard\([0-9]+\)$"))]);
+pub(super) fn event_schema() -> ValueSchema {
+    let member = ValueSchema::Either(vec![MEMBER_WORDS.schema(), ValueSchema::Text("`laggard(N)`", Some(r"^laggard\([0-9]+\)$"))]);
     let state = vec![
         optional_key("etcd.members", ValueSchema::map(member), "The new state of each member."),
         optional_key("etcd.partitioned", ValueSchema::Bool, "Whether the members are partitioned from one another."),
-        optional_key("etcd.full", keyword_form(&FULL_WORDS), "What fills the storage quota. \
+        optional_key("etcd.full", FULL_WORDS.schema(), "What fills the storage quota. \
             Any value but `nothing` raises the `NOSPACE` alarm."),
         optional_key("etcd.corrupt", ValueSchema::map(ValueSchema::Bool), "Whether each member's data is corrupt. Either value raises \
             the `CORRUPT` alarm."),
-        optional_key("etcd.nearly_full", keyword_form(&FULL_WORDS), "What takes up 85% of the storage quota. No alarm is raised."),
+        optional_key("etcd.nearly_full", FULL_WORDS.schema(), "What takes up 85% of the storage quota. No alarm is raised."),
         optional_key("etcd.slow_disks", ValueSchema::map(ValueSchema::Bool), "Whether each member's disk is slow."),
         optional_key("etcd.damaged", ValueSchema::map(ValueSchema::Bool), "Whether each member's WAL is damaged, so that it cannot start."),
         optional_key("etcd.tools", ValueSchema::TEXT, "The version of etcd's tools on the hosts."),
-        optional_key("nodes", ValueSchema::map(keyword_form(&NODE_WORDS)), "The new state of each node."),
-        optional_key("api", keyword_form(&API_WORDS), "The new state of the API endpoint in the kubeconfig."),
-        optional_key("control_planes", ValueSchema::map(keyword_form(&PLANE_WORDS)), "The new state of each API server, by the name of the \
+        optional_key("nodes", ValueSchema::map(NODE_WORDS.schema()), "The new state of each node."),
+        optional_key("api", API_WORDS.schema(), "The new state of the API endpoint in the kubeconfig."),
+        optional_key("control_planes", ValueSchema::map(PLANE_WORDS.schema()), "The new state of each API server, by the name of the \
             member on its host."),
-        optional_key("certificates", ValueSchema::map(keyword_form(&CERTIFICATE_WORDS)), "The new state of kubeadm's certificates on the host \
+        optional_key("certificates", ValueSchema::map(CERTIFICATE_WORDS.schema()), "The new state of kubeadm's certificates on the host \
             of each member. A member has none until this is set."),
         optional_key("own_certificate_expired", ValueSchema::Bool, "Whether quorate's own client certificate has expired."),
         optional_key("blind", ValueSchema::Bool, "Whether quorate itself is network-isolated."),
-        optional_key("machines", ValueSchema::map(keyword_form(&MACHINE_WORDS)), "The new state of each machine, by the name of its member \
+        optional_key("machines", ValueSchema::map(MACHINE_WORDS.schema()), "The new state of each machine, by the name of its member \
             or node. `m1` and `n1` share the host `h-m1`. A `hung` machine recovers when it is switched off and on, and a `broken` one does not."),
-        optional_key("power_controllers", ValueSchema::map(keyword_form(&CONTROLLER_WORDS)), "The new state of each power controller, by its \
+        optional_key("power_controllers", ValueSchema::map(CONTROLLER_WORDS.schema()), "The new state of each power controller, by its \
             name in `power`. An `unidentified` one does not report which machine it switches."),
         optional_key("stateful_pods", ValueSchema::map(ValueSchema::Bool), "Whether each node has a pod that is stuck while the node is unreachable."),
         optional_key("conditions", ValueSchema::map(ValueSchema::map(ValueSchema::Bool)), "The new status of each node's conditions, such as \
             `{n4: {KernelDeadlock: true}}`. A boot clears those whose default remedy is `reboot`."),
     ];
-    let alert = vec![
-        required_key("labels", ValueSchema::map(ValueSchema::TEXT), "The alert's labels. `cluster` is added if it is missing."),
-        optional_key("annotations", ValueSchema::map(ValueSchema::TEXT), "The alert's annotations."),
-        optional_key("status", keyword_form(&ScenarioAlertStatus::WORDS), "The alert's status.").with_default("firing"),
-        optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
-    ];
-    let query = query_keys();
-    let fail = vec![
-        required_key("action", ValueSchema::TEXT, "The action that fails."),
-        optional_key("error", ValueSchema::one_of_strings(ErrorKind::VARIANTS), "The kind of error.")
-            .with_default(ErrorKind::Other.label()),
-        optional_key("times", ValueSchema::unsigned_int(FAIL_TIMES_RANGE), "The number of calls that fail. By default, all of them."),
-    ];
     let mut keys = vec![
         required_key("at", ValueSchema::Duration(SCENARIO_TIME_RANGE), "The time of the event, from the start of the timeline."),
         alternative_key("state", ValueSchema::Keys(state), "Changes the state of the cluster."),
-        alternative_key("alert", ValueSchema::Keys(alert), "Delivers an alert once."),
-        alternative_key("fail", ValueSchema::Keys(fail), "Makes the next calls of an action fail without any effect."),
-        alternative_key("query", ValueSchema::Keys(query), "Sets the result of a query from this time on."),
+        alternative_key("alert", AlertKeys::schema(), "Delivers an alert once."),
+        alternative_key("fail", FailKeys::schema(), "Makes the next calls of an action fail without any effect."),
+        alternative_key("query", QueryKeys::schema(), "Sets the result of a query from this time on."),
         alternative_key("write", ValueSchema::unsigned_int(1..=REVISIONS_MAX), "Writes this many revisions. \
             The scenario fails if the writes are rejected."),
         alternative_key("attest", ValueSchema::TEXT, "Attests that this member is permanently lost, even if it still has data."),
@@ -142,14 +93,14 @@ fn event_keys() -> Vec<KeySchema> {
         alternative_key("reset_breaker", ValueSchema::Bool, "Resets the circuit breaker. The scenario fails if the request is refused."),
     ];
     keys.extend(ReplySource::WORDS.map(|(name, source)| replies_key(name, source)));
-    keys.push(object_key());
+    keys.push(alternative_key("object", ObjectKeys::schema(), "Creates or changes a Kubernetes object. Once there is one, no others exist."));
     keys.extend(ScenarioCommand::WORDS.map(|(name, verb)| if verb.applies_to_run() {
         alternative_key(name, ValueSchema::Either(vec![ValueSchema::Bool, ValueSchema::TEXT]), "Runs the subcommand of the same name on the \
             oldest run that waits for it. A node's name instead of `true` selects that node's run. The scenario fails if the request is refused.")
     } else {
         alternative_key(name, ValueSchema::Bool, "Runs the subcommand of the same name. The scenario fails if the request is refused.")
     }));
-    keys
+    ValueSchema::Keys(keys)
 }
 
 #[rustfmt::skip]
@@ -174,26 +125,7 @@ fn replies_key(name: &'static str, source: ReplySource) -> KeySchema {
 }
 
 #[rustfmt::skip]
-fn object_key() -> KeySchema {
-    let event = vec![
-        required_key("reason", ValueSchema::TEXT, "The event's reason, such as `BackOff`."),
-        required_key("message", ValueSchema::TEXT, "The event's message."),
-        optional_key("type", ValueSchema::one_of_strings(&super::object::EVENT_TYPES), "The event's type.")
-            .with_default(super::object::EVENT_TYPES[0]),
-    ];
-    let keys = vec![
-        required_key("kind", ValueSchema::TEXT, "The object's kind, as the playbook writes it."),
-        optional_key("namespace", ValueSchema::TEXT, "The object's namespace, if its kind has namespaces."),
-        required_key("name", ValueSchema::TEXT, "The object's name."),
-        optional_key("fields", ValueSchema::map(ValueSchema::Anything), "The fields to set, as a JSON merge patch. \
-            Each new `spec.template` is a revision that a rollback can return to."),
-        optional_key("events", ValueSchema::list(ValueSchema::Keys(event)), "Events to add to the object."),
-    ];
-    alternative_key("object", ValueSchema::Keys(keys), "Creates or changes a Kubernetes object. Once there is one, no others exist.")
-}
-
-#[rustfmt::skip]
-fn expectation_keys() -> Vec<KeySchema> {
+pub(super) fn expectation_schema() -> ValueSchema {
     let (many, steps) = (|| ValueSchema::unsigned_int(0..=u32::MAX), || ValueSchema::non_empty_list(ValueSchema::TEXT));
     let mut keys = vec![
         alternative_key("at", ValueSchema::Duration(SCENARIO_TIME_RANGE), "The expectation must hold at this time."),
@@ -217,5 +149,5 @@ fn expectation_keys() -> Vec<KeySchema> {
     ];
     keys.extend(ENUM_FACTS.map(|(name, words, _)| optional_key(name, ValueSchema::Words(words()), "The expected value for a subject's last \
         incident. `run` is the state or outcome of that incident's last run.")));
-    keys
+    ValueSchema::Keys(keys)
 }

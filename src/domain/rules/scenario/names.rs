@@ -13,7 +13,7 @@ use crate::{
         unread::UnreadableDocuments,
         yaml::{
             Node, ScalarValue, YamlValue,
-            read::{Bounds, DiagnosticSink, read_keyword, suggest, text},
+            read::{Bounds, DiagnosticSink, suggest, text},
         },
     },
 };
@@ -81,17 +81,6 @@ pub(super) fn check_known_name(
         sink.add_help(&codes::NOT_IN_SCENARIO, span, format!("there is no {what} `{name}`"), help);
     }
     is_known
-}
-
-/// Reads a string that must be a key of `table`, and returns the corresponding value.
-pub(super) fn read_keyword_value<T: Copy>(
-    node: &Node,
-    table: &[(&str, T)],
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<T> {
-    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
-    let got = read_keyword(node, &words, sink)?;
-    table.iter().find(|(word, _)| *word == got).map(|(_, meant)| *meant)
 }
 
 /// Converts any YAML value to JSON.

@@ -6,14 +6,37 @@ use super::names::json_value;
 use crate::rules::{
     action::{Catalogue, ChangeScope},
     codes,
+    keys::{Keys as _, keys},
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, list, read_keyword, text},
+        read::{DiagnosticSink, MapReader, text},
     },
 };
 
-/// The types of an event. The first is the default.
-pub(super) const EVENT_TYPES: [&str; 2] = ["Warning", "Normal"];
+keys! {
+    pub(super) struct ObjectKeys<'n> {
+        /// The object's kind, as the playbook writes it.
+        kind: Option<&'n Node> = required(Unread(TEXT));
+        /// The object's namespace, if its kind has namespaces.
+        namespace: Option<String> = optional(TEXT);
+        /// The object's name.
+        name: Option<String> = required(TEXT);
+        /// The fields to set, as a JSON merge patch. Each new `spec.template` is a revision that a rollback can return
+        /// to.
+        fields: Option<&'n Node> = optional(ANY_MAP);
+        /// Events to add to the object.
+        events: Option<Vec<Json>> = optional(List(parsed(ObjectEventKeys::schema, read_event)));
+    }
+
+    struct ObjectEventKeys {
+        /// The event's reason, such as `BackOff`.
+        reason: Option<String> = required(TEXT);
+        /// The event's message.
+        message: Option<String> = required(TEXT);
+        /// The event's type.
+        r#type: &'static str = or(["Warning", "Normal"].as_slice(), "Warning");
+    }
+}
 
 /// Fields to merge into a Kubernetes object, which is created if necessary.
 #[derive(Clone, Debug)]
@@ -35,29 +58,21 @@ pub(super) fn read(
     catalogue: &Catalogue,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ScriptedObject> {
-    let mut keys = MapReader::of(node, sink)?;
-    let kind = keys.require("kind", sink).and_then(|node| read_kind(node, catalogue, sink));
-    let namespace = keys.get("namespace").and_then(|node| text(node, sink));
-    let name = keys.require("name", sink).and_then(|node| text(node, sink));
-    let fields = keys.get("fields").filter(|node| MapReader::of(node, sink).is_some());
-    let events = keys.get("events").and_then(|node| list(node, sink)).unwrap_or_default();
-    let events = events.iter().filter_map(|node| read_event(node, sink)).collect();
-    keys.finish(sink);
+    let keys = ObjectKeys::read(node, sink)?;
+    let kind = keys.kind.and_then(|node| read_kind(node, catalogue, sink));
+    let fields = keys.fields.filter(|node| MapReader::of(node, sink).is_some());
     Some(ScriptedObject {
         kind: kind?.into(),
-        namespace: namespace.map(str::to_owned),
-        name: name?.into(),
+        namespace: keys.namespace,
+        name: keys.name?,
         fields: fields.map_or_else(|| json!({}), json_value),
-        events,
+        events: keys.events.unwrap_or_default(),
     })
 }
 
 fn read_event(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Json> {
-    let mut keys = MapReader::of(node, sink)?;
-    let [reason, message] = ["reason", "message"].map(|key| text(keys.require(key, sink)?, sink));
-    let kind = keys.get("type").and_then(|node| read_keyword(node, &EVENT_TYPES, sink));
-    keys.finish(sink);
-    Some(json!({"type": kind.unwrap_or(EVENT_TYPES[0]), "reason": reason?, "message": message?}))
+    let keys = ObjectEventKeys::read(node, sink)?;
+    Some(json!({"type": keys.r#type, "reason": keys.reason?, "message": keys.message?}))
 }
 
 /// Reads a kind that the action for reading objects accepts.

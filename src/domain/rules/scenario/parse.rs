@@ -6,33 +6,60 @@ use std::{
 };
 
 use super::{
-    Scenario, ScenarioCluster, expect,
-    names::{
-        SCENARIO_TIME_RANGE, ScenarioNames, read_keyword_value, read_known_name, read_response_name,
-    },
+    Scenario, ScenarioCluster, expect, grammar,
+    names::{SCENARIO_TIME_RANGE, ScenarioNames, read_known_name, read_response_name},
     timeline,
 };
 use crate::{
+    base::time::format_duration,
     inventory::Mode,
     rules::{
         codes,
         diagnostic::line_and_column,
         document::DocumentHeader,
-        entry::{disruption_budget, labels, loss_budget, policy, triggers},
+        entry,
+        keys::{
+            Keys as _,
+            forms::{Form as _, Map, TEXT, one_of},
+            keys,
+        },
         vocabulary::LAYOUTS,
         yaml::{
             Node,
-            read::{
-                DiagnosticSink, MapReader, NamingConvention, count, duration, list, read_keyword,
-                text,
-            },
+            read::{DiagnosticSink, MapReader, NamingConvention, list},
         },
     },
 };
 
 /// The default of `healthy_for`. It is long enough for all initial probes to run, and for quorate to stop treating the
 /// simulated nodes as newly created.
-pub(super) const DEFAULT_HEALTHY_FOR: Duration = Duration::from_mins(10);
+const DEFAULT_HEALTHY_FOR: Duration = Duration::from_mins(10);
+
+keys! {
+    pub(super) struct ScenarioKeys<'n> {
+        /// The response whose incidents the expectations refer to. All loaded responses are active.
+        response: Option<&'n Node> = required(Unread(KEBAB_NAME));
+        /// The simulated cluster.
+        cluster: Option<ScenarioCluster> = optional(parsed(grammar::cluster_schema, parse_cluster));
+        /// How long the cluster was probed and healthy before the timeline starts. With `0s`, it is first probed when
+        /// the timeline starts.
+        healthy_for: Duration = or(SCENARIO_TIME_RANGE, format_duration(DEFAULT_HEALTHY_FOR));
+        /// The events, one per entry.
+        timeline: Option<Vec<&'n Node>> = required(List(grammar::event_schema));
+        /// The expectations to check.
+        expect: Option<&'n Node> = required(NonEmpty(grammar::expectation_schema));
+    }
+
+    pub(super) struct EtcdKeys {
+        /// How the members are deployed.
+        layout: &'static str = or(LAYOUTS, ScenarioCluster::named("c1").layout);
+        /// The names of the members.
+        members: Option<Vec<String>> = optional(parsed(NonEmpty(KEBAB_NAME), parse_unique_names))
+            .documented_default(ScenarioCluster::named("c1").members);
+        /// The most revisions per second that clients can write.
+        write_rate_max: Option<u32> = optional(0..=u32::MAX);
+    }
+}
 
 /// Parses a scenario's spec. A scenario may be returned even if errors were reported, and must then not be used.
 pub(in crate::rules) fn parse_scenario(
@@ -40,32 +67,24 @@ pub(in crate::rules) fn parse_scenario(
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Scenario> {
-    let mut fields = MapReader::of(head.spec, sink)?;
-    let response =
-        fields.require("response", sink).and_then(|node| read_response_name(node, loaded, sink));
-    let cluster = fields.get("cluster").and_then(|node| parse_cluster(node, sink));
-    let cluster = cluster.unwrap_or_else(|| ScenarioCluster::named("c1"));
-    let healthy_for =
-        fields.get("healthy_for").and_then(|node| duration(node, &SCENARIO_TIME_RANGE, sink));
-    let events = fields.require("timeline", sink).and_then(|node| list(node, sink));
-    let expected = fields.require("expect", sink);
-    fields.finish(sink);
-
-    let events = events.unwrap_or_default().iter();
+    let keys = ScenarioKeys::read(head.spec, sink)?;
+    let response = keys.response.and_then(|node| read_response_name(node, loaded, sink));
+    let cluster = keys.cluster.unwrap_or_else(|| ScenarioCluster::named("c1"));
+    let events = keys.timeline.into_iter().flatten();
     let mut timeline: Vec<_> = events
         .filter_map(|node| timeline::parse_event(node, &cluster, loaded.catalogue, sink))
         .collect();
     timeline.sort_by_key(|event| event.at);
     // Continue without a valid response, so that all problems are reported at once.
     let meant = response.clone().unwrap_or_else(|| "".into());
-    let expect = expect::parse_expectations(expected?, (&meant, &cluster), loaded, sink);
+    let expect = expect::parse_expectations(keys.expect?, (&meant, &cluster), loaded, sink);
     Some(Scenario {
         name: head.name.clone(),
         file: sink.file().to_owned(),
         line: line_and_column(sink.text(), head.name_span.start).0,
         response: response?,
         cluster,
-        healthy_for: healthy_for.unwrap_or(DEFAULT_HEALTHY_FOR),
+        healthy_for: keys.healthy_for,
         timeline,
         expect,
     })
@@ -76,26 +95,25 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
     let name = fields.get("name").and_then(|node| NamingConvention::Kebab.read(node, sink));
     let mut cluster = ScenarioCluster::named(name.unwrap_or("c1"));
     cluster.is_named = name.is_some();
-    let modes = Mode::ALL.map(|mode| (mode.label(), mode));
-    let mode = fields.get("mode").and_then(|node| read_keyword_value(node, &modes, sink));
+    let mode = fields.get("mode").and_then(|node| one_of(Mode::ALL, Mode::label).read(node, sink));
     cluster.mode = mode.unwrap_or(cluster.mode);
-    cluster.policy = fields.get("policy").map_or_default(|node| policy(node, sink));
-    cluster.triggers =
-        fields.get("triggers").and_then(|node| triggers(node, sink)).unwrap_or_default();
-    cluster.labels = fields.get("labels").map_or_default(|node| labels(node, sink));
-    cluster.loss_budget = fields.get("loss_budget").and_then(|node| loss_budget(node, sink));
-    if let Some(node) = fields.get("disruption_budget") {
-        cluster.disruption_budget = disruption_budget(node, sink);
-    }
-    if let Some(mut etcd) = fields.get("etcd").and_then(|node| MapReader::of(node, sink)) {
-        let layout = etcd.get("layout").and_then(|node| read_keyword(node, LAYOUTS, sink));
-        cluster.layout = layout.unwrap_or(cluster.layout);
-        if let Some(members) = etcd.get("members").and_then(|node| parse_unique_names(node, sink)) {
-            cluster.members = members;
-        }
-        let rate = etcd.get("write_rate_max").and_then(|node| count(node, &(0..=u32::MAX), sink));
-        cluster.write_rate_max = rate.map(u64::from);
-        etcd.finish(sink);
+    cluster.policy =
+        fields.get("policy").and_then(|node| entry::POLICY.read(node, sink)).unwrap_or_default();
+    cluster.triggers = fields
+        .get("triggers")
+        .and_then(|node| entry::TRIGGERS.read(node, sink))
+        .unwrap_or_default();
+    cluster.labels =
+        fields.get("labels").and_then(|node| Map(TEXT).read(node, sink)).unwrap_or_default();
+    cluster.loss_budget =
+        fields.get("loss_budget").and_then(|node| entry::LOSS_BUDGET.read(node, sink));
+    let budget =
+        fields.get("disruption_budget").and_then(|node| entry::DISRUPTION_BUDGET.read(node, sink));
+    cluster.disruption_budget = budget.unwrap_or_default();
+    if let Some(etcd) = fields.get("etcd").and_then(|node| EtcdKeys::read(node, sink)) {
+        cluster.layout = etcd.layout;
+        cluster.members = etcd.members.unwrap_or(cluster.members);
+        cluster.write_rate_max = etcd.write_rate_max.map(u64::from);
     }
     cluster.nodes =
         fields.get("nodes").and_then(|node| parse_unique_names(node, sink)).unwrap_or_default();
@@ -105,13 +123,8 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
     if let Some(node) = fields.get("node_labels") {
         cluster.node_labels = parse_node_labels(node, &cluster.nodes, sink);
     }
-    if let Some(mut hosts) = fields.get("hosts").and_then(|node| MapReader::of(node, sink)) {
-        for (key, address) in hosts.take_remaining() {
-            cluster
-                .hosts
-                .extend(text(address, sink).map(|address| (key.name.clone(), address.into())));
-        }
-    }
+    cluster.hosts =
+        fields.get("hosts").and_then(|node| Map(TEXT).read(node, sink)).unwrap_or_default();
     let planes = fields.get("control_planes").and_then(|node| list(node, sink)).unwrap_or_default();
     let planes =
         planes.iter().filter_map(|node| read_known_name(node, "member", &cluster.members, sink));
@@ -158,7 +171,7 @@ fn parse_node_labels(
                 format!("there is no node `{}`", key.name),
             );
         }
-        (key.name.clone(), labels(value, sink))
+        (key.name.clone(), Map(TEXT).read(value, sink).unwrap_or_default())
     });
     each.collect()
 }

@@ -2,20 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use super::{ScenarioEventKind, names::read_keyword_value};
-use crate::rules::yaml::{
-    Node, YamlValue,
-    read::{Bounds, DiagnosticSink, MapReader, NamingConvention, number, text},
+use super::ScenarioEventKind;
+use crate::rules::{
+    keys::{Keys as _, forms::Form as _, keys},
+    yaml::{
+        Node, YamlValue,
+        read::{Bounds, DiagnosticSink},
+    },
 };
 
-pub(super) const QUERY_VALUE_RANGE: Bounds<f64> = -1e18..=1e18;
+const QUERY_VALUE_RANGE: Bounds<f64> = -1e18..=1e18;
 
 /// The results without a value, each with its reason.
-pub(super) const QUERY_FAILURES: [(&str, &str); 3] = [
+const QUERY_FAILURES: [(&str, &str); 3] = [
     ("error", "Prometheus returned an error"),
     ("empty", ScriptedQuery::EMPTY),
     ("partial", "the result may be partial"),
 ];
+
+keys! {
+    pub(super) struct QueryKeys<'n> {
+        /// The name of the query in its response. Omit it for a playbook's queries, which get the latest result that
+        /// `containing` allows.
+        name: Option<&'n str> = optional(SNAKE_NAME);
+        /// Applies only if the query contains this text, such as a label value.
+        containing: Option<String> = optional(TEXT);
+        /// The query's value, the way in which it fails, or a list of series.
+        result: Option<&'n Node> =
+            required(Either(QUERY_VALUE_RANGE, Either(QUERY_FAILURES, List(SeriesKeys::schema))));
+    }
+
+    struct SeriesKeys {
+        /// The labels of the series.
+        labels: Option<BTreeMap<String, String>> = optional(Map(TEXT));
+        /// The value of the series.
+        value: Option<f64> = required(QUERY_VALUE_RANGE);
+    }
+}
 
 /// The result that a query has until a later event replaces it.
 #[derive(Clone, Debug)]
@@ -37,20 +60,17 @@ impl ScriptedQuery {
 pub type ScriptedSeries = Vec<(BTreeMap<String, String>, f64)>;
 
 pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioEventKind> {
-    let mut fields = MapReader::of(node, sink)?;
-    let name = fields.get("name").and_then(|node| NamingConvention::Snake.read(node, sink));
-    let containing = fields.get("containing").and_then(|node| text(node, sink));
-    let result = fields.require("result", sink);
-    fields.finish(sink);
+    let QueryKeys { name, containing, result } = QueryKeys::read(node, sink)?;
     let query = |result| ScriptedQuery {
         name: name.unwrap_or_default().into(),
-        containing: containing.unwrap_or_default().into(),
+        containing: containing.unwrap_or_default(),
         result,
     };
     let node = result?;
     if let YamlValue::Seq(items) = &node.kind {
+        let series = items.iter().filter_map(|item| SeriesKeys::read(item, sink));
         let series: ScriptedSeries =
-            items.iter().filter_map(|item| read_series(item, sink)).collect();
+            series.filter_map(|it| Some((it.labels.unwrap_or_default(), it.value?))).collect();
         // A response's query needs exactly one series.
         let result = match series.as_slice() {
             [] => Err(ScriptedQuery::EMPTY),
@@ -60,24 +80,8 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Scenari
         return Some(ScenarioEventKind::Series(query(result), series));
     }
     let result = match node.as_str() {
-        Some(_) => read_keyword_value(node, &QUERY_FAILURES, sink).map(Err),
-        None => number(node, &QUERY_VALUE_RANGE, sink).map(Ok),
+        Some(_) => QUERY_FAILURES.read(node, sink).map(Err),
+        None => QUERY_VALUE_RANGE.read(node, sink).map(Ok),
     };
     Some(ScenarioEventKind::Query(query(result?)))
-}
-
-fn read_series(
-    node: &Node,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<(BTreeMap<String, String>, f64)> {
-    let mut fields = MapReader::of(node, sink)?;
-    let labels = fields.get("labels").and_then(|node| MapReader::of(node, sink));
-    let labels = labels.into_iter().flat_map(|mut labels| labels.take_remaining());
-    let labels = labels
-        .filter_map(|(key, value)| Some((key.name.clone(), text(value, sink)?.to_owned())))
-        .collect();
-    let value =
-        fields.require("value", sink).and_then(|node| number(node, &QUERY_VALUE_RANGE, sink));
-    fields.finish(sink);
-    Some((labels, value?))
 }

@@ -1,10 +1,12 @@
 //! Parses the entries of a scenario's timeline.
 
-use strum::IntoEnumIterator;
+use std::collections::BTreeMap;
+
+use strum::VariantNames;
 
 use super::{
     Event, ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand, ScenarioEventKind,
-    names::{SCENARIO_TIME_RANGE, check_known_name, read_keyword_value, read_known_name},
+    names::{SCENARIO_TIME_RANGE, check_known_name, read_known_name},
     object, query, replies,
     state::{
         API_WORDS, CERTIFICATE_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS,
@@ -17,7 +19,7 @@ use crate::{
         action::{Catalogue, ErrorKind},
         codes,
         diagnostic::line_and_column,
-        entry::labels,
+        keys::{Keys as _, forms::Form as _, keys},
         yaml::{
             Node,
             read::{
@@ -28,14 +30,36 @@ use crate::{
 };
 
 /// The allowed range of `alert.copies`. The maximum is the number of alerts that one webhook request may have.
-pub(super) const ALERT_COPIES_RANGE: Bounds<u32> = 1..=10_000;
+const ALERT_COPIES_RANGE: Bounds<u32> = 1..=10_000;
 
 /// The allowed range of `fail.times`. The maximum covers the most attempts that a step can have.
-pub(super) const FAIL_TIMES_RANGE: Bounds<u32> = 1..=1000;
+const FAIL_TIMES_RANGE: Bounds<u32> = 1..=1000;
 
 /// The most revisions that one event can write, or by which a member can lag. The simulated cluster's initial revision
 /// is at least this high.
 pub const REVISIONS_MAX: u32 = 1_000_000;
+
+keys! {
+    pub(super) struct AlertKeys {
+        /// The alert's labels. `cluster` is added if it is missing.
+        labels: Option<BTreeMap<String, String>> = required(Map(TEXT));
+        /// The alert's annotations.
+        annotations: Option<BTreeMap<String, String>> = optional(Map(TEXT));
+        /// The alert's status.
+        status: ScenarioAlertStatus = or(ScenarioAlertStatus::WORDS, "firing");
+        /// The number of alerts to send. They differ in the label `copy`.
+        copies: Option<u32> = optional(ALERT_COPIES_RANGE);
+    }
+
+    pub(super) struct FailKeys<'n> {
+        /// The action that fails.
+        action: Option<&'n Node> = required(Unread(TEXT));
+        /// The kind of error.
+        error: &'static str = or(ErrorKind::VARIANTS, ErrorKind::Other.label());
+        /// The number of calls that fail. By default, all of them.
+        times: Option<u32> = optional(FAIL_TIMES_RANGE);
+    }
+}
 
 pub(super) fn parse_event(
     node: &Node,
@@ -126,7 +150,7 @@ fn parse_state_event(
     }
     let partitioned = fields.get("etcd.partitioned").and_then(|node| boolean(node, sink));
     changes.extend(partitioned.map(SimulatedChange::Partitioned));
-    let full = fields.get("etcd.full").and_then(|node| read_keyword_value(node, &FULL_WORDS, sink));
+    let full = fields.get("etcd.full").and_then(|node| FULL_WORDS.read(node, sink));
     changes.extend(full.map(SimulatedChange::Full));
     for (name, node) in
         read_component_map(fields.get("etcd.corrupt"), "member", &cluster.members, sink)
@@ -134,7 +158,7 @@ fn parse_state_event(
         changes.extend(boolean(node, sink).map(|is| SimulatedChange::Corrupt(name, is)));
     }
     let nearly = fields.get("etcd.nearly_full");
-    let nearly = nearly.and_then(|node| read_keyword_value(node, &FULL_WORDS, sink));
+    let nearly = nearly.and_then(|node| FULL_WORDS.read(node, sink));
     changes.extend(nearly.map(SimulatedChange::NearlyFull));
     for (name, node) in
         read_component_map(fields.get("etcd.slow_disks"), "member", &cluster.members, sink)
@@ -149,21 +173,19 @@ fn parse_state_event(
     let tools = fields.get("etcd.tools").and_then(|node| text(node, sink));
     changes.extend(tools.map(|version| SimulatedChange::Tools(version.to_owned())));
     for (name, node) in read_component_map(fields.get("nodes"), "node", &cluster.nodes, sink) {
-        changes.extend(read_keyword_value(node, &NODE_WORDS, sink).map(|state| match state {
+        changes.extend(NODE_WORDS.read(node, sink).map(|state| match state {
             Some(state) => SimulatedChange::Node(name, state),
             None => SimulatedChange::Cordoned(name),
         }));
     }
-    let api = fields.get("api").and_then(|node| read_keyword_value(node, &API_WORDS, sink));
+    let api = fields.get("api").and_then(|node| API_WORDS.read(node, sink));
     changes.extend(api.map(SimulatedChange::Api));
     let planes = &cluster.control_planes;
     for (name, node) in
         read_component_map(fields.get("control_planes"), "control plane", planes, sink)
     {
-        changes.extend(
-            read_keyword_value(node, &PLANE_WORDS, sink)
-                .map(|state| SimulatedChange::Plane(name, state)),
-        );
+        changes
+            .extend(PLANE_WORDS.read(node, sink).map(|state| SimulatedChange::Plane(name, state)));
     }
     changes.extend(
         fields.get("blind").and_then(|node| boolean(node, sink)).map(SimulatedChange::Blind),
@@ -184,12 +206,12 @@ fn parse_machine_changes(
     for (name, node) in
         read_component_map(fields.get("machines"), "member or node", &machines, sink)
     {
-        let state = read_keyword_value(node, &MACHINE_WORDS, sink);
+        let state = MACHINE_WORDS.read(node, sink);
         changes.extend(state.map(|state| SimulatedChange::Machine(name, state)));
     }
     let controllers = fields.get("power_controllers");
     for (name, node) in read_component_map(controllers, "power controller", &cluster.power, sink) {
-        let state = read_keyword_value(node, &CONTROLLER_WORDS, sink);
+        let state = CONTROLLER_WORDS.read(node, sink);
         changes.extend(state.map(|state| SimulatedChange::Controller(name, state)));
     }
     for (name, node) in
@@ -217,7 +239,7 @@ fn parse_certificate_changes(
     for (name, node) in
         read_component_map(fields.get("certificates"), "member", &cluster.members, sink)
     {
-        let state = read_keyword_value(node, &CERTIFICATE_WORDS, sink);
+        let state = CERTIFICATE_WORDS.read(node, sink);
         changes.extend(state.map(|state| SimulatedChange::Certificates(name, state)));
     }
     let own = fields.get("own_certificate_expired").and_then(|node| boolean(node, sink));
@@ -244,7 +266,7 @@ fn parse_member_state(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Simu
     let lacks = node.as_str().and_then(|word| word.strip_prefix("laggard(")?.strip_suffix(')'));
     match lacks.and_then(|lacks| lacks.parse::<u32>().ok()).filter(|lacks| *lacks < REVISIONS_MAX) {
         Some(lacks) => Some(SimulatedMemberState::Laggard(lacks.into())),
-        None => read_keyword_value(node, &MEMBER_WORDS, sink),
+        None => MEMBER_WORDS.read(node, sink),
     }
 }
 
@@ -254,15 +276,9 @@ fn parse_alert_event(
     cluster: &ScenarioCluster,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ScenarioEventKind> {
-    let mut fields = MapReader::of(node, sink)?;
-    let given = fields.require("labels", sink).map(|node| labels(node, sink));
-    let annotations = fields.get("annotations").map(|node| Labels::new(labels(node, sink)));
-    let status = fields
-        .get("status")
-        .and_then(|node| read_keyword_value(node, &ScenarioAlertStatus::WORDS, sink));
-    let copies = fields.get("copies").and_then(|node| count(node, &ALERT_COPIES_RANGE, sink));
-    fields.finish(sink);
-    let mut given = given?;
+    let AlertKeys { labels, annotations, status, copies } = AlertKeys::read(node, sink)?;
+    // An alert with invalid labels still counts as the entry's event.
+    let mut given = node.get("labels").map(|_| labels.unwrap_or_default())?;
     given.entry("cluster".into()).or_insert_with(|| cluster.name.to_string());
     let copy = |nth: u32| {
         let mut labels = given.clone();
@@ -270,8 +286,7 @@ fn parse_alert_event(
         Labels::new(labels)
     };
     let all = copies.map_or_else(|| vec![Labels::new(&given)], |all| (1..=all).map(copy).collect());
-    let status = status.unwrap_or(ScenarioAlertStatus::Firing);
-    Some(ScenarioEventKind::Alerts(all, status, annotations))
+    Some(ScenarioEventKind::Alerts(all, status, annotations.map(Labels::new)))
 }
 
 fn parse_fail_event(
@@ -279,15 +294,8 @@ fn parse_fail_event(
     catalogue: &Catalogue,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ScenarioEventKind> {
-    let mut fields = MapReader::of(node, sink)?;
+    let FailKeys { action, error, times } = FailKeys::read(node, sink)?;
     let actions: Vec<&str> = catalogue.keys().copied().collect();
-    let action = fields
-        .require("action", sink)
-        .and_then(|node| read_known_name(node, "action", &actions, sink));
-    let kinds: Vec<_> = ErrorKind::iter().map(|kind| (kind.label(), kind)).collect();
-    let error = fields.get("error").and_then(|node| read_keyword_value(node, &kinds, sink));
-    let times = fields.get("times").and_then(|node| count(node, &FAIL_TIMES_RANGE, sink));
-    fields.finish(sink);
-    let error = error.unwrap_or(ErrorKind::Other);
-    Some(ScenarioEventKind::Fail { action: action?.to_owned(), error, times })
+    let action = read_known_name(action?, "action", &actions, sink)?.to_owned();
+    Some(ScenarioEventKind::Fail { action, error: ErrorKind::parse(error)?, times })
 }

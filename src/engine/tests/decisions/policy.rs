@@ -14,6 +14,7 @@ use quorate_domain::{
     node::labels::NodeLabels,
     rules::{
         entry,
+        keys::forms::Form as _,
         response::NodeLimit,
         scenario::state::SimulatedChange,
         yaml::{documents, read::DiagnosticSink},
@@ -31,7 +32,7 @@ const WEB_UNATTENDED: &str = "
 
 pub(crate) fn parse_policy(text: &str) -> Vec<PolicyEntry> {
     let mut sink = DiagnosticSink::new("policy", text);
-    let policy = entry::policy(&documents(text).0[0].root, &mut sink);
+    let policy = entry::POLICY.read(&documents(text).0[0].root, &mut sink).unwrap();
     let found = sink.finish();
     assert!(found.is_empty(), "{text}: {found:?}");
     policy

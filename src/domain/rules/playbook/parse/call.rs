@@ -15,6 +15,7 @@ use crate::{
         codes,
         document::DocumentKind,
         expr::{Expr, Template},
+        keys::{Keys as _, keys},
         playbook::{
             arguments,
             model::{Arg, CalleeSummary, OnError, Playbook, Retry, Step, StepKind, VERIFY_TIMEOUT},
@@ -60,6 +61,15 @@ pub(crate) fn playbooks_called_in(steps: Option<&Node>) -> Vec<PlaybookName> {
     calls.filter_map(|call| call.get("playbook")?.as_str()).map(PlaybookName::from).collect()
 }
 
+keys! {
+    pub(super) struct CallKeys<'n> {
+        /// The playbook to call.
+        playbook: Option<&'n Node> = required(Unread(KEBAB_NAME));
+        /// The called playbook's parameters, by name. Strings may contain `${…}`.
+        with: Option<&'n Node> = optional(ANY_MAP);
+    }
+}
+
 impl StepParser<'_, '_> {
     /// Parses a `call` step, and returns it with its output type. `always` is true if the step has no `when`.
     pub(super) fn parse_call(
@@ -69,11 +79,10 @@ impl StepParser<'_, '_> {
         (around, always): (EnclosingLoops, bool),
         on_error: OnError,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
-        let Some(mut fields) = MapReader::of(node, self.sink) else { return (None, None) };
-        let name = fields.require("playbook", self.sink);
-        let with = fields.get("with");
-        fields.finish(self.sink);
-        let Some(at) = name else { return (None, None) };
+        let Some(CallKeys { playbook, with }) = CallKeys::read(node, self.sink) else {
+            return (None, None);
+        };
+        let Some(at) = playbook else { return (None, None) };
         let Some(name) = NamingConvention::Kebab.read(at, self.sink) else { return (None, None) };
         let Some(callee) = self.resolve_callee(name, &at.span) else { return (None, None) };
         let with = self.parse_call_params(with, &callee, &at.span, scope);

@@ -4,15 +4,19 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, compile_expression,
-    scope::VariableScope, steps::ControlStepTypes,
+    grammar::{PLACEHOLDER_SCHEMA, step_list_schema},
+    scope::VariableScope,
+    steps::ControlStepTypes,
 };
 use crate::rules::{
     codes,
     expr::{Expr, Template, Type},
+    form::ValueSchema,
+    keys::{Keys as _, keys},
     playbook::model::{ApprovalSection, StepKind},
     yaml::{
         Node, YamlValue,
-        read::{Bounds, DiagnosticSink, MapReader, count, duration, list, read_keyword, text},
+        read::{Bounds, DiagnosticSink, MapReader, read_keyword, text},
     },
 };
 use crate::safety::Check;
@@ -20,15 +24,77 @@ use crate::safety::Check;
 /// The maximum nesting depth of loops. Two levels are enough for the members of each zone.
 pub(super) const LOOP_DEPTH_MAX: usize = 2;
 /// The allowed range of `parallel`. The maximum exceeds the size of any realistic etcd cluster.
-pub(super) const PARALLEL_RANGE: Bounds<u32> = 1..=16;
+const PARALLEL_RANGE: Bounds<u32> = 1..=16;
 /// The allowed range of `wait.for`, the time that a condition must hold.
-pub(super) const WAIT_FOR_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+const WAIT_FOR_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// The allowed range of `wait.poll`. Each probe queries every member, so the limit is ten per second.
-pub(super) const POLL_RANGE: Bounds<Duration> = Duration::from_millis(100)..=Duration::from_mins(5);
-/// The default of `wait.poll`.
-pub(super) const POLL_DEFAULT: Duration = Duration::from_secs(1);
+const POLL_RANGE: Bounds<Duration> = Duration::from_millis(100)..=Duration::from_mins(5);
 /// The values allowed in `approve.show`.
-pub(super) const APPROVAL_SECTIONS: [&str; 3] = ["evidence", "loss", "commands"];
+const APPROVAL_SECTIONS: [(&str, ApprovalSection); 3] = [
+    ("evidence", ApprovalSection::Evidence),
+    ("loss", ApprovalSection::Loss),
+    ("commands", ApprovalSection::Commands),
+];
+const SERIAL: &[&str] = &["serial"];
+
+keys! {
+    pub(super) struct ForeachKeys<'n> {
+        /// A list of names. Each is processed once: in inventory order, followed by any other names in sorted order.
+        r#in: Option<&'n Node> = required(ValueSchema::Text("an expression", None));
+        /// The name of the loop variable.
+        r#as: Option<&'n Node> = required(Unread(SNAKE_NAME));
+        /// The steps for each item.
+        r#do: Option<&'n Node> = required(step_list_schema);
+        /// No further items are started once this condition is true.
+        until: Option<&'n Node> = optional(CONDITION);
+        /// Whether items run one at a time or in parallel.
+        mode: u32 = or(parsed(Either(SERIAL, ParallelKeys::schema), parse_loop_concurrency), "serial");
+    }
+
+    struct ParallelKeys {
+        /// The number of items to run at once.
+        parallel: Option<u32> = required(PARALLEL_RANGE);
+    }
+
+    pub(super) struct WaitKeys<'n> {
+        /// The condition to wait for. An unknown result counts as not yet true.
+        until: Option<&'n Node> = required(CONDITION);
+        /// How long the condition must hold continuously.
+        r#for: Duration = or(WAIT_FOR_RANGE, "0s");
+        /// How long to wait before the step fails. Must be at least `for` plus `poll`.
+        timeout: Option<Duration> = required(TIMEOUT_RANGE);
+        /// The interval between probes.
+        poll: Duration = or(POLL_RANGE, "1s");
+        /// The reason that is reported after the timeout. It can read parameters and step outputs.
+        message: Option<&'n Node> = optional(TEMPLATE);
+    }
+
+    pub(super) struct ExpectKeys<'n> {
+        /// The condition. An unknown result is evaluated again until the timeout.
+        that: Option<&'n Node> = required(CONDITION);
+        /// The reason that is reported if it is false.
+        message: Option<&'n Node> = required(TEMPLATE);
+    }
+
+    pub(super) struct RecordKeys<'n> {
+        /// A note for the journal.
+        note: Option<&'n Node> = alternative(TEMPLATE);
+        /// Creates a loss record, which an operator must acknowledge.
+        loss: Option<&'n Node> = alternative(LossKeys::schema);
+    }
+
+    struct LossKeys<'n> {
+        /// The output of the step that chose the survivor.
+        survivor: Option<&'n Node> = required(PLACEHOLDER_SCHEMA);
+        /// The output of the step that restored its data.
+        rebuilt: Option<&'n Node> = required(PLACEHOLDER_SCHEMA);
+    }
+
+    pub(super) struct ApproveKeys {
+        /// What the approval request shows. A playbook that destroys data always shows everything.
+        show: Option<Vec<ApprovalSection>> = required(List(APPROVAL_SECTIONS));
+    }
+}
 
 impl StepParser<'_, '_> {
     /// Parses a `foreach` step, and returns it with its output type.
@@ -44,22 +110,18 @@ impl StepParser<'_, '_> {
             ("why", Type::map(Type::Str)),
             ("kind", Type::map(Type::Str)),
         ];
-        let Some(mut fields) = MapReader::of(node, self.sink) else {
+        let Some(keys) = ForeachKeys::read(node, self.sink) else {
             return (None, Some(ControlStepTypes::new(Type::Any, ended)));
         };
-        let items = fields.require("in", self.sink);
-        let item = fields.require("as", self.sink);
-        let body = fields.require("do", self.sink);
-        let until = fields.get("until");
-        let at_once = fields.get("mode").map_or(1, |mode| self.parse_loop_concurrency(mode));
+        let ForeachKeys { r#in: items, r#as: item, r#do: body, until, mode } = keys;
+        let at_once = mode as usize;
         let around =
             EnclosingLoops { loops: around.loops + 1, parallel: around.parallel || at_once > 1 };
         self.safety_facts.loops = self.safety_facts.loops.max(around.loops);
         if around.loops > LOOP_DEPTH_MAX {
             let message = format!("more than {LOOP_DEPTH_MAX} nested loops");
-            self.sink.add(&codes::OUT_OF_RANGE, &fields.span, message);
+            self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
-        fields.finish(self.sink);
 
         let items = items.and_then(|node| self.compile_name_list(node, scope));
         let mut inner = scope.clone();
@@ -107,24 +169,6 @@ impl StepParser<'_, '_> {
         (kind, Some(ControlStepTypes::new(output, ended)))
     }
 
-    /// Reads a loop's `mode`, and returns the number of items to run concurrently.
-    fn parse_loop_concurrency(&mut self, node: &Node) -> usize {
-        if node.as_str() == Some("parallel") {
-            let message = "`parallel` needs the number of items to run at once";
-            self.sink.add_help(&codes::WRONG_TYPE, &node.span, message, "write `{parallel: 3}`");
-            return 1;
-        }
-        if !matches!(node.kind, YamlValue::Map(_)) {
-            read_keyword(node, &["serial"], self.sink);
-            return 1;
-        }
-        let Some(mut fields) = MapReader::of(node, self.sink) else { return 1 };
-        let items = fields.require("parallel", self.sink);
-        fields.finish(self.sink);
-        let items = items.and_then(|node| count(node, &PARALLEL_RANGE, self.sink));
-        items.and_then(|items| usize::try_from(items).ok()).unwrap_or(1)
-    }
-
     /// Compiles an expression that must yield a list of names.
     fn compile_name_list(&mut self, node: &Node, scope: &VariableScope) -> Option<Expr> {
         let expr = compile_expression(node, &scope.schema(), self.sink)?;
@@ -150,20 +194,10 @@ impl StepParser<'_, '_> {
     }
 
     pub(super) fn parse_wait(&mut self, node: &Node, scope: &VariableScope) -> Option<StepKind> {
-        let mut fields = MapReader::of(node, self.sink)?;
-        let until = fields.require("until", self.sink);
-        let r#for = fields.get("for").and_then(|node| duration(node, &WAIT_FOR_RANGE, self.sink));
-        let timeout = fields.require("timeout", self.sink);
-        let timeout = timeout
-            .and_then(|node| duration(node, &TIMEOUT_RANGE, self.sink).map(|span| (span, node)));
-        let poll = fields.get("poll").and_then(|node| duration(node, &POLL_RANGE, self.sink));
-        let message =
-            fields.get("message").and_then(|node| compile_template(node, scope, self.sink));
-        fields.finish(self.sink);
+        let WaitKeys { until, r#for, timeout, poll, message } = WaitKeys::read(node, self.sink)?;
+        let message = message.and_then(|node| compile_template(node, scope, self.sink));
         let until = until.and_then(|node| compile_condition(node, &scope.schema(), self.sink));
-        let r#for = r#for.unwrap_or(Duration::ZERO);
-        let poll = poll.unwrap_or(POLL_DEFAULT);
-        let (timeout, place) = timeout?;
+        let (timeout, place) = timeout.zip(node.get("timeout"))?;
         if timeout < r#for + poll {
             let message = "the wait times out before the condition can hold for long enough";
             let help = "make `timeout` longer than `for` and `poll` together";
@@ -173,7 +207,7 @@ impl StepParser<'_, '_> {
     }
 
     pub(super) fn parse_expect(&mut self, node: &Node, scope: &VariableScope) -> Option<StepKind> {
-        let (that, message) = condition_with_message(node, scope, self.sink)?;
+        let (that, message) = ExpectKeys::read(node, self.sink)?.compile(scope, self.sink)?;
         Some(StepKind::Expect { that, message })
     }
 
@@ -208,20 +242,13 @@ impl StepParser<'_, '_> {
     }
 
     pub(super) fn parse_record(&mut self, node: &Node, scope: &VariableScope) -> Option<StepKind> {
-        let mut fields = MapReader::of(node, self.sink)?;
-        let remark = fields.get("note");
-        let loss = fields.get("loss");
-        let span = fields.span.clone();
-        fields.finish(self.sink);
-        match (remark, loss) {
+        let keys = RecordKeys::read(node, self.sink)?;
+        match (keys.note, keys.loss) {
             (Some(remark), None) => {
                 compile_template(remark, scope, self.sink).map(StepKind::RecordNote)
             }
             (None, Some(loss)) => {
-                let mut fields = MapReader::of(loss, self.sink)?;
-                let survivor = fields.require("survivor", self.sink);
-                let rebuilt = fields.require("rebuilt", self.sink);
-                fields.finish(self.sink);
+                let LossKeys { survivor, rebuilt } = LossKeys::read(loss, self.sink)?;
                 let survivor = survivor
                     .and_then(|node| self.compile_output_reference(node, "revision", scope));
                 let rebuilt = rebuilt
@@ -231,7 +258,7 @@ impl StepParser<'_, '_> {
             }
             (Some(_), Some(_)) | (None, None) => {
                 let message = "one of `loss` and `note` was expected here";
-                self.sink.add(&codes::ONE_ACTION, &span, message);
+                self.sink.add(&codes::ONE_ACTION, &node.span, message);
                 None
             }
         }
@@ -258,35 +285,35 @@ impl StepParser<'_, '_> {
         node: &Node,
         around: EnclosingLoops,
     ) -> Option<StepKind> {
-        let all = [ApprovalSection::Evidence, ApprovalSection::Loss, ApprovalSection::Commands];
-        let mut fields = MapReader::of(node, self.sink)?;
-        let shown = fields.require("show", self.sink);
-        fields.finish(self.sink);
-        let mut show = Vec::new();
-        for item in list(shown?, self.sink)? {
-            let got = read_keyword(item, &APPROVAL_SECTIONS, self.sink);
-            let found = APPROVAL_SECTIONS.iter().zip(all).find(|(word, _)| Some(**word) == got);
-            show.extend(found.map(|(_, kind)| kind));
-        }
+        let show = ApproveKeys::read(node, self.sink)?.show?;
         self.check_approval_placement(&node.span, around);
         self.safety_facts.approval_sections.push((node.span.clone(), show.clone()));
         Some(StepKind::Approve(show))
     }
 }
 
-/// Reads a map with the keys `that` and `message`.
-pub(super) fn condition_with_message(
-    node: &Node,
-    scope: &VariableScope,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<(Expr, Template)> {
-    let mut fields = MapReader::of(node, sink)?;
-    let that = fields.require("that", sink);
-    let message = fields.require("message", sink);
-    fields.finish(sink);
-    let that = that.and_then(|node| compile_condition(node, &scope.schema(), sink));
-    let message = message.and_then(|node| compile_template(node, scope, sink));
-    that.zip(message)
+/// Reads a loop's `mode`, and returns the number of items to run concurrently.
+fn parse_loop_concurrency(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<u32> {
+    if node.as_str() == Some("parallel") {
+        let message = "`parallel` needs the number of items to run at once";
+        sink.add_help(&codes::WRONG_TYPE, &node.span, message, "write `{parallel: 3}`");
+        return None;
+    }
+    if !matches!(node.kind, YamlValue::Map(_)) {
+        return read_keyword(node, SERIAL, sink).map(|_| 1);
+    }
+    ParallelKeys::read(node, sink)?.parallel
+}
+
+impl ExpectKeys<'_> {
+    pub(super) fn compile(
+        &self,
+        scope: &VariableScope,
+        sink: &mut DiagnosticSink<'_>,
+    ) -> Option<(Expr, Template)> {
+        let that = self.that.and_then(|node| compile_condition(node, &scope.schema(), sink));
+        that.zip(self.message.and_then(|node| compile_template(node, scope, sink)))
+    }
 }
 
 pub(super) fn compile_template(

@@ -5,15 +5,18 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use strum::VariantNames;
 
 use super::{
-    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, read_line,
+    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition,
+    control::ExpectKeys,
+    read_line,
     scope::VariableScope,
     until::{parse_until, reject_probe_variables},
 };
 use crate::rules::{
     action::{ActionSpec, ErrorKind},
-    codes,
+    codes, definitions,
     diagnostic::line_and_column,
     expr::{Schema, Type, has_conjunct, nearest_name},
+    keys::{Keys as _, keys},
     playbook::{
         arguments,
         model::{ActionCall, Arg, CleanupEntry, DestructionLevel, OnError, Retry, Step, StepKind},
@@ -23,7 +26,7 @@ use crate::rules::{
     yaml::{
         Key, Node, YamlValue,
         read::{
-            Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, count, duration,
+            Bounds, DiagnosticSink, MapReader, boolean, duration,
             first_line_span, list, read_keyword, report_unknown_key, suggest, text,
         },
     },
@@ -34,25 +37,83 @@ pub(super) const CONTROL_KEYS: &[&str] =
     &["foreach", "wait", "expect", "record", "approve", "call", "require"];
 
 /// The allowed range of `retry.attempts`. At the shortest useful delay of 500 ms, 1,000 attempts take 8 minutes.
-pub(super) const RETRY_ATTEMPTS_RANGE: Bounds<u32> = 1..=1000;
+const RETRY_ATTEMPTS_RANGE: Bounds<u32> = 1..=1000;
 /// The allowed range of `retry.delay`.
-pub(super) const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// The default time for which `expect` re-evaluates an unknown result.
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A step's name and unparsed options: every key other than its action or control key.
-struct RawStepOptions<'n> {
-    name: String,
-    name_span: Range<usize>,
-    when: Option<&'n Node>,
-    timeout: Option<(&'n Key, &'n Node)>,
-    retry: Option<(&'n Key, &'n Node)>,
-    until: Option<(&'n Key, &'n Node)>,
-    register: Option<(&'n Key, &'n Node)>,
-    undo: Option<(&'n Key, &'n Node)>,
-    finally: Option<(&'n Key, &'n Node)>,
-    irreversible: Option<(&'n Key, &'n Node)>,
-    on_error: Option<&'n Node>,
+/// The values of `on_error`.
+const ON_ERROR: &[&str] = &["fail", "continue"];
+
+/// A key with its unread value.
+type Entry<'n> = Option<(&'n Key, &'n Node)>;
+
+keys! {
+    /// Every key of a step other than its action or control key, which decides how most of them are read.
+    pub(super) struct StepKeys<'n> {
+        /// The name of the step, unique in the playbook. Expressions refer to it as `steps.NAME`. Each step also has
+        /// one action, or one of `foreach`, `wait`, `expect`, `require`, `record`, `approve` and `call`.
+        name: Option<&'n str> = required(SNAKE_NAME);
+        /// What the step does, in one line of plain text. Requests, plans and the run's progress show it instead of the
+        /// name.
+        title: Option<String> = optional(parsed(TEXT, read_line));
+        /// Up to 16 named expressions for this step and the later steps of its list, including those inside them. Each
+        /// can use those above it, and hides an earlier name.
+        r#let: Option<&'n Node> = optional(definitions::schema);
+        /// The step is skipped if this condition is false, and fails if it is unknown. A step that stops, masks or
+        /// empties a member evaluates it again before each retry, and fails unless it is still true.
+        when: Option<&'n Node> = optional(CONDITION);
+        /// The time limit for one attempt of an action. By default, the action's own limit. For `expect` and `require`,
+        /// how long an unknown result is evaluated again.
+        timeout: Entry<'n> = optional(TIMEOUT_RANGE).with_key();
+        /// How to retry a failed action.
+        retry: Entry<'n> = optional(part("retry")).with_key();
+        /// Repeats an action that changes nothing until this condition holds, at most `retry.attempts` times. It can
+        /// read the step's own output, but no probe results. An unknown result counts as not yet true, and an unusable
+        /// JSON reply fails the step.
+        until: Entry<'n> = optional(Either(CONDITION, ExpectKeys::schema)).with_key();
+        /// A second name for the output of an action, a loop or a call.
+        register: Entry<'n> = optional(SNAKE_NAME).with_key();
+        /// The actions that roll this step back if the run fails before its point of no return. Steps are rolled back
+        /// in reverse order, and the entries of each step run in the order written.
+        undo: Entry<'n> = optional(List(part("entry"))).with_key();
+        /// Cleanup actions, registered when the step's action starts. They run when the enclosing loop item, call or
+        /// run ends, whatever its outcome. They are skipped if the action succeeded without changing anything.
+        finally: Entry<'n> = optional(List(part("entry"))).with_key();
+        /// Whether this action is the point of no return. Guards are checked again before it, and nothing is rolled
+        /// back after it.
+        irreversible: Entry<'n> = optional(BOOL).documented_default(false).with_key();
+        /// Whether the run continues after the step fails or, for a loop, after an item fails.
+        on_error: Option<&'n Node> = optional(Unread(ON_ERROR)).documented_default("fail");
+    }
+
+    /// The keys of an entry of `undo` or `finally`, other than its action.
+    pub(super) struct CleanupKeys<'n> {
+        /// The entry's action is skipped if this condition is false. If it is unknown, the action is not run and the
+        /// run is parked.
+        when: Option<&'n Node> = optional(CONDITION);
+        /// The time limit for one attempt. By default, the action's own limit.
+        timeout: Entry<'n> = optional(TIMEOUT_RANGE).with_key();
+        /// How to retry the action if it fails.
+        retry: Option<&'n Node> = optional(part("retry"));
+    }
+
+    pub(super) struct RetryKeys {
+        /// The total number of attempts, including the first.
+        attempts: Option<u32> = required(RETRY_ATTEMPTS_RANGE);
+        /// The delay between attempts.
+        delay: Duration = or(RETRY_DELAY_RANGE, "0s");
+        /// The kinds of error to retry. By default, all of them.
+        on: Option<Vec<&'static str>> = optional(List(ErrorKind::VARIANTS));
+    }
+}
+
+impl StepKeys<'_> {
+    /// The step's name, which is empty if it is missing or invalid.
+    fn name(&self) -> &str {
+        self.name.unwrap_or_default()
+    }
 }
 
 /// The types that a control step exposes to later steps.
@@ -86,47 +147,31 @@ impl StepParser<'_, '_> {
             return None;
         }
         let mut fields = MapReader::of(node, self.sink)?;
-        let name = fields.require("name", self.sink);
-        let title = fields.get("title").and_then(|node| read_line(node, self.sink));
-        if let Some(named) = fields.get("let") {
+        let beside = StepKeys::take(&mut fields, self.sink);
+        if let Some(named) = beside.r#let {
             scope.read_definitions(named, &[node], self.sink);
         }
-        let beside = RawStepOptions {
-            name: String::new(),
-            name_span: name.map_or_else(|| fields.span.clone(), |node| node.span.clone()),
-            when: fields.get("when"),
-            timeout: fields.entry("timeout"),
-            retry: fields.entry("retry"),
-            until: fields.entry("until"),
-            register: fields.entry("register"),
-            undo: fields.entry("undo"),
-            finally: fields.entry("finally"),
-            irreversible: fields.entry("irreversible"),
-            on_error: fields.get("on_error"),
-        };
-        let name =
-            name.and_then(|node| NamingConvention::Snake.read(node, self.sink)).map(str::to_owned);
-        if let Some(name) = &name {
-            self.check_unique_step_name(name, &beside.name_span);
+        let name_span = &node.get("name").unwrap_or(node).span;
+        if let Some(name) = beside.name {
+            self.check_unique_step_name(name, name_span);
         }
         let found = self.take_kind_key(&mut fields, CONTROL_KEYS);
         self.safety_facts.has_gap |= found.is_none();
-        let beside = RawStepOptions { name: name.unwrap_or_default(), ..beside };
         let mut step = found.and_then(|(key, value)| {
             if CONTROL_KEYS.contains(&key.name.as_str()) {
                 self.parse_control_step(key, value, &beside, scope, around)
             } else {
-                self.parse_action_step(key, value, &beside, scope, around)
+                self.parse_action_step((key, value), &beside, name_span, scope, around)
             }
         });
         if let Some(step) = &mut step {
-            step.title = title;
+            step.title = beside.title;
             scope.substitute(expressions_mut(step), &node.span, self.sink);
             reject_probe_variables(step, beside.until.map(|(_, node)| node), self.sink);
         } else {
             // Declare the step anyway, so that later references do not cause more errors.
             let register = beside.register.and_then(|(_, node)| node.as_str());
-            scope.declare_invalid_step(&beside.name, register);
+            scope.declare_invalid_step(beside.name(), register);
             scope.resolve_definitions(self.sink);
         }
         step
@@ -200,9 +245,9 @@ impl StepParser<'_, '_> {
 
     fn parse_action_step(
         &mut self,
-        key: &Key,
-        value: &Node,
-        beside: &RawStepOptions<'_>,
+        (key, value): (&Key, &Node),
+        beside: &StepKeys<'_>,
+        name_span: &Range<usize>,
         scope: &mut VariableScope,
         around: EnclosingLoops,
     ) -> Option<Step> {
@@ -217,7 +262,13 @@ impl StepParser<'_, '_> {
         let on_error = self.parse_on_error(beside.on_error, irreversible);
         let on_error =
             if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
-        self.check_action_safety_rules(key, spec, value, beside, irreversible.then_some(around));
+        self.check_action_safety_rules(
+            key,
+            spec,
+            value,
+            beside,
+            irreversible.then_some((name_span, around)),
+        );
         let member = value.get("member").and_then(Node::as_str);
         if let Some(member) = member
             .filter(|_| spec.fences && !self.safety_facts.has_gap && !self.safety_facts.approved)
@@ -230,7 +281,7 @@ impl StepParser<'_, '_> {
             );
         }
 
-        scope.declare_step_output(&beside.name, Type::record([("output", spec.output.clone())]));
+        scope.declare_step_output(beside.name(), Type::record([("output", spec.output.clone())]));
         let register = self.parse_register(beside.register, &spec.output, scope);
         scope.resolve_definitions(self.sink);
         let entries = scope.schema_of_entry(&spec.output);
@@ -241,7 +292,7 @@ impl StepParser<'_, '_> {
             .until
             .map(|entry| parse_until(entry, call.as_ref(), retry.is_some(), scope, self.sink));
         Some(Step {
-            name: beside.name.clone(),
+            name: beside.name().to_owned(),
             kind: StepKind::Action(call?),
             when: transpose(when)?,
             timeout: timeout.unwrap_or(spec.timeout),
@@ -263,11 +314,11 @@ impl StepParser<'_, '_> {
         key: &Key,
         spec: &ActionSpec,
         value: &Node,
-        beside: &RawStepOptions<'_>,
-        irreversible: Option<EnclosingLoops>,
+        beside: &StepKeys<'_>,
+        irreversible: Option<(&Range<usize>, EnclosingLoops)>,
     ) {
-        if let Some(around) = irreversible {
-            self.record_irreversible_step(&beside.name_span, around);
+        if let Some((name_span, around)) = irreversible {
+            self.record_irreversible_step(name_span, around);
             self.safety_facts.is_past_no_return |= beside.when.is_none();
             if let Some((undo, _)) = beside.undo {
                 let message = "the undo of an irreversible step never runs";
@@ -348,7 +399,7 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        beside: &RawStepOptions<'_>,
+        beside: &StepKeys<'_>,
         scope: &mut VariableScope,
         around: EnclosingLoops,
     ) -> Option<Step> {
@@ -359,14 +410,14 @@ impl StepParser<'_, '_> {
         let (kind, gives) = self.parse_control_kind(key, value, (beside, on_error), scope, around);
         let mut register = None;
         if let Some(ControlStepTypes { step, output }) = gives {
-            scope.declare_step_output(&beside.name, step);
+            scope.declare_step_output(beside.name(), step);
             register = self.parse_register(beside.register, &output, scope);
         } else {
-            scope.declare_step_output(&beside.name, Type::record([]));
+            scope.declare_step_output(beside.name(), Type::record([]));
         }
         scope.resolve_definitions(self.sink);
         Some(Step {
-            name: beside.name.clone(),
+            name: beside.name().to_owned(),
             kind: kind?,
             when: transpose(when)?,
             timeout,
@@ -384,7 +435,7 @@ impl StepParser<'_, '_> {
     }
 
     /// Reports the options that cannot be used with this control key.
-    fn report_misplaced_options(&mut self, key: &Key, beside: &RawStepOptions<'_>) {
+    fn report_misplaced_options(&mut self, key: &Key, beside: &StepKeys<'_>) {
         let mut misplaced =
             vec![beside.retry, beside.until, beside.undo, beside.finally, beside.irreversible];
         if !["foreach", "call"].contains(&key.name.as_str()) {
@@ -403,7 +454,7 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        (beside, on_error): (&RawStepOptions<'_>, OnError),
+        (beside, on_error): (&StepKeys<'_>, OnError),
         scope: &VariableScope,
         around: EnclosingLoops,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
@@ -411,7 +462,7 @@ impl StepParser<'_, '_> {
         // satisfies them only for the later steps of that loop.
         let always = beside.when.is_none();
         match key.name.as_str() {
-            "foreach" => self.parse_foreach(&beside.name, value, scope, around),
+            "foreach" => self.parse_foreach(beside.name(), value, scope, around),
             "wait" => (self.parse_wait(value, scope), None),
             "expect" => (self.parse_expect(value, scope), None),
             "require" => (
@@ -439,7 +490,7 @@ impl StepParser<'_, '_> {
 
     fn parse_register(
         &mut self,
-        entry: Option<(&Key, &Node)>,
+        entry: Entry<'_>,
         output: &Type,
         scope: &mut VariableScope,
     ) -> Option<String> {
@@ -449,17 +500,17 @@ impl StepParser<'_, '_> {
         Some(name.to_owned())
     }
 
-    fn parse_timeout(&mut self, entry: Option<(&Key, &Node)>) -> Option<Duration> {
+    fn parse_timeout(&mut self, entry: Entry<'_>) -> Option<Duration> {
         entry.and_then(|(_, node)| duration(node, &TIMEOUT_RANGE, self.sink))
     }
 
-    fn parse_flag(&mut self, entry: Option<(&Key, &Node)>) -> bool {
+    fn parse_flag(&mut self, entry: Entry<'_>) -> bool {
         entry.and_then(|(_, node)| boolean(node, self.sink)).unwrap_or(false)
     }
 
     fn parse_on_error(&mut self, node: Option<&Node>, irreversible: bool) -> OnError {
         let Some(node) = node else { return OnError::Fail };
-        if read_keyword(node, &["fail", "continue"], self.sink) != Some("continue") {
+        if read_keyword(node, ON_ERROR, self.sink) != Some("continue") {
             return OnError::Fail;
         }
         if irreversible {
@@ -470,11 +521,7 @@ impl StepParser<'_, '_> {
     }
 
     /// Parses the entries of `undo` or `finally`.
-    fn parse_cleanup_entries(
-        &mut self,
-        entry: Option<(&Key, &Node)>,
-        schema: &Schema,
-    ) -> Vec<CleanupEntry> {
+    fn parse_cleanup_entries(&mut self, entry: Entry<'_>, schema: &Schema) -> Vec<CleanupEntry> {
         let Some(items) = entry.and_then(|(_, node)| list(node, self.sink)) else {
             return Vec::new();
         };
@@ -483,9 +530,7 @@ impl StepParser<'_, '_> {
 
     fn parse_cleanup_entry(&mut self, node: &Node, schema: &Schema) -> Option<CleanupEntry> {
         let mut fields = MapReader::of(node, self.sink)?;
-        let when = fields.get("when");
-        let timeout = fields.entry("timeout");
-        let retries = fields.get("retry");
+        let CleanupKeys { when, timeout, retry } = CleanupKeys::take(&mut fields, self.sink);
         let (key, value) = self.take_kind_key(&mut fields, &[])?;
         let spec = self.catalogue.get(key.name.as_str())?;
         self.check_destroys_declared(key, spec);
@@ -497,7 +542,7 @@ impl StepParser<'_, '_> {
         let args = arguments::read(value, key, spec, schema, self.sink);
         let when = when.map(|node| compile_condition(node, schema, self.sink));
         let timeout = self.parse_timeout(timeout);
-        let retry = retries.map(|node| parse_retry(node, self.sink));
+        let retry = retry.map(|node| parse_retry(node, self.sink));
         Some(CleanupEntry {
             call: action_call(spec, args?),
             when: transpose(when)?,
@@ -566,22 +611,10 @@ pub(super) fn action_call(spec: &ActionSpec, args: BTreeMap<String, Arg>) -> Act
 }
 
 pub(super) fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
-    let mut retry = Retry::default();
-    let Some(mut fields) = MapReader::of(node, sink) else { return retry };
-    if let Some(attempts) =
-        fields.require("attempts", sink).and_then(|node| count(node, &RETRY_ATTEMPTS_RANGE, sink))
-    {
-        retry.attempts = attempts;
+    let Some(keys) = RetryKeys::read(node, sink) else { return Retry::default() };
+    Retry {
+        attempts: keys.attempts.unwrap_or(Retry::default().attempts),
+        delay: keys.delay,
+        on: keys.on.into_iter().flatten().filter_map(ErrorKind::parse).collect(),
     }
-    if let Some(delay) =
-        fields.get("delay").and_then(|node| duration(node, &RETRY_DELAY_RANGE, sink))
-    {
-        retry.delay = delay;
-    }
-    let words = ErrorKind::VARIANTS;
-    for item in fields.get("on").and_then(|node| list(node, sink)).unwrap_or_default() {
-        retry.on.extend(read_keyword(item, words, sink).and_then(ErrorKind::parse));
-    }
-    fields.finish(sink);
-    retry
 }

@@ -1,10 +1,11 @@
 //! Parses `until`, which repeats an action until its output satisfies a condition.
 
-use super::{compile_condition, control::condition_with_message, scope::VariableScope};
+use super::{compile_condition, control::ExpectKeys, scope::VariableScope};
 use crate::rules::{
     action::ChangeScope,
     codes,
     expr::Template,
+    keys::Keys as _,
     playbook::model::{ActionCall, Step, Until},
     vocabulary::PROBE_VARIABLES,
     yaml::{Key, Node, YamlValue, read::DiagnosticSink},
@@ -34,7 +35,7 @@ pub(super) fn parse_until(
         );
     }
     let until = if matches!(node.kind, YamlValue::Map(_)) {
-        let (that, message) = condition_with_message(node, scope, sink)?;
+        let (that, message) = ExpectKeys::read(node, sink)?.compile(scope, sink)?;
         Until { that, message: Some(message) }
     } else {
         Until { that: compile_condition(node, &scope.schema(), sink)?, message: None }

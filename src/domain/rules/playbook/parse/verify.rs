@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     compile_condition,
-    control::compile_template,
+    control::ExpectKeys,
     scope::VariableScope,
     steps::{action_call, parse_retry},
     until::reject_probe_variables,
@@ -13,15 +13,13 @@ use crate::rules::{
     action::Catalogue,
     codes,
     expr::{Expr, Template, Type},
+    keys::{Keys as _, keys},
     playbook::{
         arguments::read_query,
         model::{OnError, Retry, Step, StepKind, Until},
         reads::{ExpressionMut, expressions_mut},
     },
-    yaml::{
-        Node, YamlValue,
-        read::{DiagnosticSink, MapReader},
-    },
+    yaml::{Key, Node, YamlValue, read::DiagnosticSink},
 };
 
 /// The default attempts of a query, and the delay between them. They cover five minutes, because a repair shows in
@@ -31,6 +29,17 @@ const QUERY_DELAY: Duration = Duration::from_secs(10);
 
 /// The variable that holds the result of `verify.query`.
 const QUERY_VARIABLE: &str = "query";
+
+keys! {
+    pub(super) struct VerifyKeys<'n> {
+        check: ExpectKeys<'n> = flatten();
+        /// A PromQL query that is repeated until `that` holds. `that` and `message` read its result as `query`, which
+        /// has the fields of the output of `prometheus.query`.
+        query: Option<(&'n Key, &'n Node)> = optional(TEMPLATE).with_key();
+        /// How often to run `query`. By default, every 10s for 5m.
+        retry: Option<(&'n Key, &'n Node)> = optional(part("retry")).with_key();
+    }
+}
 
 /// Reads `verify`: a condition, or a map with the condition and a message. With `query`, the condition becomes the
 /// `until` of a step that is appended to `steps`, and what is left to verify is that this step has succeeded.
@@ -62,10 +71,7 @@ fn read_as_written(
     if !matches!(node.kind, YamlValue::Map(_)) {
         return Some((compile_condition(node, &scope.schema(), sink)?, None));
     }
-    let mut fields = MapReader::of(node, sink)?;
-    let [that, message] = ["that", "message"].map(|key| fields.require(key, sink));
-    let [query, retry] = ["query", "retry"].map(|key| fields.entry(key));
-    fields.finish(sink);
+    let VerifyKeys { check, query, retry } = VerifyKeys::read(node, sink)?;
     let Some((query_key, query)) = query else {
         if let Some((key, _)) = retry {
             sink.add(
@@ -74,7 +80,7 @@ fn read_as_written(
                 "`retry` applies only to a `verify` with `query`",
             );
         }
-        let (that, message) = compile_check(that, message, scope, sink)?;
+        let (that, message) = check.compile(scope, sink)?;
         return Some((that, Some(message)));
     };
     let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_in?)))?;
@@ -86,7 +92,7 @@ fn read_as_written(
     let name = verify_step_name(steps);
     scope.declare_step_output(&name, Type::record([("output", spec.output.clone())]));
     scope.declare_variable(QUERY_VARIABLE, &query_key.span, spec.output.clone(), sink);
-    let (that, message) = compile_check(that, message, scope, sink)?;
+    let (that, message) = check.compile(scope, sink)?;
     let until = Until { that, message: Some(message) };
     let has_succeeded = Expr::compile_bool(&format!("has(steps.{name}.output)"), &scope.schema());
     steps.push(Step {
@@ -106,16 +112,6 @@ fn read_as_written(
         is_hook: false,
     });
     Some((has_succeeded.expect("the step is declared"), None))
-}
-
-fn compile_check(
-    that: Option<&Node>,
-    message: Option<&Node>,
-    scope: &VariableScope,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<(Expr, Template)> {
-    let that = that.and_then(|node| compile_condition(node, &scope.schema(), sink));
-    that.zip(message.and_then(|node| compile_template(node, scope, sink)))
 }
 
 /// A name for a step that stands for `verify`, which none of `steps` has.

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use super::{
-    APPROVAL_TIMEOUT_RANGE, DEFAULT_ALERT_MEMORY, DEFAULT_STALE_AFTER, DURATION_RANGE, GRACE_RANGE,
-    GRACE_SAMPLES_RANGE, guards,
+    ApprovalKeys, DEFAULT_ALERT_MEMORY, DEFAULT_STALE_AFTER, DURATION_RANGE, GraceKeys,
+    QuarantineKeys, concurrency::CONCURRENCY, guards::GuardKeys,
 };
 use crate::{
     inventory::Mode,
     rules::{
         definitions,
         form::{FileSchema, KeySchema, ValueSchema, optional_key, required_key},
-        response::{Approval, Guards, RepairComponent, Role},
+        keys::{Keys as _, forms::Form as _},
+        response::RepairComponent,
         yaml::read::NamingConvention,
     },
 };
@@ -39,10 +40,10 @@ pub fn grammar() -> FileSchema {
         optional_key("memory", DURATION_FORM, "How long an alert still counts as context after it is resolved.").with_default_duration(DEFAULT_ALERT_MEMORY),
         optional_key("stale_after", DURATION_FORM, "How long an alert still counts as firing if Alertmanager does not repeat it.")
             .with_default_duration(DEFAULT_STALE_AFTER),
-        required_key("grace", ValueSchema::Keys(grace_keys()), "How long `confirm` must hold before a repair starts."),
+        required_key("grace", GraceKeys::schema(), "How long `confirm` must hold before a repair starts."),
         optional_key("queries", ValueSchema::map_with_named_keys(NamingConvention::Snake, ValueSchema::TEXT), "PromQL queries, by name. Each must return one number, \
             or `confirm` is unknown. Quoted strings in a query may contain `${…}`."),
-        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions that `confirm`, `silenced_by`, `quarantine` and the rungs can use. Each can use \
+        optional_key("let", definitions::schema(), "Up to 16 named expressions that `confirm`, `silenced_by`, `quarantine` and the rungs can use. Each can use \
             those above it."),
         required_key("confirm", ValueSchema::Condition, "The condition that must hold in every probe of the grace period."),
         optional_key("silenced_by", ValueSchema::map(ValueSchema::Condition), "By alert name, the condition under which that alert describes the \
@@ -50,17 +51,17 @@ pub fn grammar() -> FileSchema {
             while it is false. If a silence names only some of the other alerts, the repair requests approval."),
         optional_key("inhibits", ValueSchema::list(ValueSchema::name(NamingConvention::Kebab)), "The responses that must wait while this response's \
             subject is unhealthy."),
-        optional_key("quarantine", ValueSchema::Keys(quarantine_keys()), "How long the inhibited responses continue to wait after a \
+        optional_key("quarantine", QuarantineKeys::schema(), "How long the inhibited responses continue to wait after a \
             recovery."),
-        optional_key("guards", ValueSchema::Keys(guard_keys()), "The preconditions for a repair."),
-        optional_key("concurrency", super::concurrency::schema(), "How many runs of this response may work at once, on different \
+        optional_key("guards", GuardKeys::schema(), "The preconditions for a repair."),
+        optional_key("concurrency", CONCURRENCY.schema(), "How many runs of this response may work at once, on different \
             subjects. A percentage refers to the cluster's nodes, or to its hosts if it has no nodes. Without this key, \
             a run has the cluster to itself. A run about `host` or `custom` then only excludes other such runs."),
         return_key(),
         impact_key(),
         required_key("ladder", ValueSchema::list(ValueSchema::Keys(rung_keys())), "The playbooks to try, in order. The next rung is tried when a \
             run has ended and `confirm` still holds. An empty ladder leaves the incident to an operator."),
-        optional_key("approval", ValueSchema::Keys(approval_keys()), "The settings for approval requests."),
+        optional_key("approval", ApprovalKeys::schema(), "The settings for approval requests."),
     ];
     FileSchema::for_rule_document("Response", spec, Vec::new())
 }
@@ -81,69 +82,12 @@ pub(in crate::rules) fn return_key() -> KeySchema {
 }
 
 #[rustfmt::skip]
-pub(in crate::rules) fn grace_keys() -> Vec<KeySchema> {
-    vec![
-        required_key("for", ValueSchema::Duration(GRACE_RANGE), "The length of the grace period."),
-        optional_key("samples", ValueSchema::unsigned_int(GRACE_SAMPLES_RANGE), "The minimum number of probes. By default 6, or as many as fit into `for`."),
-        optional_key("max_gap", ValueSchema::Duration(GRACE_RANGE), "The maximum time between two probes. Probes run at half this interval. \
-            Must not exceed `for`. By default a quarter of `for`, within 15 to 30 seconds."),
-    ]
-}
-
-#[rustfmt::skip]
-fn quarantine_keys() -> Vec<KeySchema> {
-    vec![
-        required_key("until", ValueSchema::Condition, "The condition that ends the quarantine."),
-        optional_key("at_least", DURATION_FORM, "The minimum length of the quarantine.").with_default_duration(Duration::ZERO),
-        required_key("at_most", DURATION_FORM, "The maximum length of the quarantine."),
-    ]
-}
-
-#[rustfmt::skip]
-pub(in crate::rules) fn guard_keys() -> Vec<KeySchema> {
-    let usual = Guards::default();
-    let backoff = vec![
-        optional_key("initial", ValueSchema::Duration(guards::BACKOFF_DELAY_RANGE), "The delay after the first failure.")
-            .with_default_duration(usual.backoff.initial),
-        optional_key("factor", ValueSchema::Number(guards::BACKOFF_FACTOR_RANGE), "The factor by which each further failure multiplies the delay.")
-            .with_default(usual.backoff.factor),
-        optional_key("max", ValueSchema::Duration(guards::BACKOFF_DELAY_RANGE), "The maximum delay.").with_default_duration(usual.backoff.max),
-        optional_key("jitter", ValueSchema::Number(guards::BACKOFF_JITTER_RANGE), "The random variation of the delay, as a fraction.")
-            .with_default(usual.backoff.jitter),
-    ];
-    let attempts = vec![
-        optional_key("max", ValueSchema::unsigned_int(guards::MAX_ATTEMPTS_RANGE), "The maximum number of attempts. \
-            All rungs of one incident count as one attempt.").with_default(usual.attempts.max),
-        optional_key("per", ValueSchema::Duration(guards::ATTEMPTS_WINDOW_RANGE), "The period over which attempts are counted.")
-            .with_default_duration(usual.attempts.per),
-        optional_key("then", ValueSchema::one_of_strings(&["escalate"]), "What happens at the limit. \
-            `escalate` hands the incident to an operator.").with_default("escalate"),
-    ];
-    let most = || vec![ValueSchema::unsigned_int(guards::NODE_COUNT_RANGE), ValueSchema::Text("a percentage, such as 40%", Some("^[0-9]+%$"))];
-    let each = ValueSchema::Keys(vec![
-        optional_key("cluster", ValueSchema::Either(most()), "The limit for the whole cluster."),
-        optional_key("zone", ValueSchema::Either(most()), "The limit for each zone."),
-    ]);
-    vec![
-        optional_key("tolerance", DURATION_FORM, "How long the subject must be unhealthy before a repair starts.")
-            .with_default_duration(usual.tolerance),
-        optional_key("cooldown", DURATION_FORM, "The minimum time between a successful repair and the next repair.")
-            .with_default_duration(usual.cooldown),
-        optional_key("backoff", ValueSchema::Keys(backoff), "The delay after a failed attempt."),
-        optional_key("attempts", ValueSchema::Keys(attempts), "How many repairs are attempted before the incident is escalated."),
-        optional_key("max_unhealthy_nodes", ValueSchema::Either([most(), vec![each]].concat()), "For node responses: no node is \
-            repaired while more than this many are unhealthy. \
-            A single value applies to both the cluster and each zone."),
-    ]
-}
-
-#[rustfmt::skip]
 fn rung_keys() -> Vec<KeySchema> {
     vec![
         required_key("playbook", ValueSchema::name(NamingConvention::Kebab), "The playbook to run."),
         optional_key("after", DURATION_FORM, "The minimum time between confirming the failure and running this rung.")
             .with_default_duration(Duration::ZERO),
-        definitions::key_schema(NamingConvention::Snake.pattern(), "Up to 16 named expressions that this rung's `when` and \
+        optional_key("let", definitions::schema_with_names(NamingConvention::Snake.pattern()), "Up to 16 named expressions that this rung's `when` and \
             `with` can use. Each can use those above it. A name is unknown if its expression is."),
         optional_key("optional", ValueSchema::Bool, "Whether the ladder continues if this rung's approval request is denied or expires. \
             An override must name the rung's playbook to remove its approval, and `rung` does not count it.").with_default(false),
@@ -158,19 +102,5 @@ fn rung_keys() -> Vec<KeySchema> {
         optional_key("mode", ValueSchema::one_of_strings(&[Mode::Propose, Mode::Auto].map(Mode::label)), "Replaces the cluster's mode. \
             `propose` always requests approval. `auto` does not, and is only for playbooks that destroy nothing."),
         optional_key("with", ValueSchema::map(ValueSchema::Anything), "The playbook's parameters, by name. Strings may contain `${…}`."),
-    ]
-}
-
-#[rustfmt::skip]
-pub(in crate::rules) fn approval_keys() -> Vec<KeySchema> {
-    let usual = Approval::default();
-    vec![
-        optional_key("role", ValueSchema::one_of_strings(&Role::ALL.map(Role::label)), "The minimum role required to approve.")
-            .with_default(usual.role.label()),
-        optional_key("timeout", ValueSchema::Duration(APPROVAL_TIMEOUT_RANGE), "How long to wait for approval before the run is cancelled.")
-            .with_default_duration(usual.timeout),
-        optional_key("renew", ValueSchema::Bool, "Whether an unanswered request is renewed at its timeout, without a new \
-            notification, while the evidence is unchanged and its repair is still the best one. After a day, a new run asks.")
-            .with_default(usual.is_renewed),
     ]
 }
