@@ -33,7 +33,7 @@ use super::{
 };
 
 /// How much quorate may do to a cluster without approval.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 #[strum(serialize_all = "snake_case")]
 pub enum Mode {
     /// Probe and report decisions, but repair nothing.

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The overall health of a cluster's API servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 #[strum(serialize_all = "snake_case")]
 pub enum ApiServerVerdict {
     /// Every endpoint is ready.

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// A power state that a controller has reported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
+#[strum(serialize_all = "snake_case")]
 pub enum PowerState {
     /// The machine has power. It may still hang.
     On,
@@ -16,11 +17,11 @@ pub enum PowerState {
 
 impl PowerState {
     /// The names of all states.
-    pub const LABELS: &'static [&'static str] = &["on", "off", "changing"];
+    pub const LABELS: &[&str] = <Self as strum::VariantNames>::VARIANTS;
 
     /// The name used in JSON and expressions.
     pub fn label(self) -> &'static str {
-        Self::LABELS[self as usize]
+        self.into()
     }
 }
 

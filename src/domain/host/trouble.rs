@@ -22,7 +22,8 @@ const API_SERVER_STARTUP_TIME: Duration = Duration::from_mins(2);
 const CRASH_LOOP_RESTARTS: u32 = 3;
 
 /// The diagnosed cause of a service's failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
+#[strum(serialize_all = "snake_case")]
 pub enum ServiceFailureCause {
     /// The host shows no problem.
     None,
@@ -52,24 +53,11 @@ pub enum ServiceFailureCause {
 
 impl ServiceFailureCause {
     /// The names used in action outputs, in the order of the variants.
-    pub const LABELS: &'static [&'static str] = &[
-        "none",
-        "off",
-        "disk_full",
-        "certificate",
-        "etcd",
-        "kms",
-        "runtime",
-        "kubelet",
-        "starts",
-        "crashes",
-        "stopped",
-        "hangs",
-    ];
+    pub const LABELS: &[&str] = <Self as strum::VariantNames>::VARIANTS;
 
     /// The name used in action outputs.
     pub fn label(self) -> &'static str {
-        Self::LABELS[self as usize]
+        self.into()
     }
 }
 

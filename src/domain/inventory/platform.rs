@@ -2,13 +2,23 @@
 //!
 //! Code outside a platform's own modules asks for a capability or property, not for the platform's name.
 
-use std::fmt;
-
 use super::{Etcd, Service};
 use crate::base::text;
 
 /// Something that a platform lets quorate do, beyond using etcd's API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    strum::Display,
+    strum::IntoStaticStr,
+    strum::VariantNames,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum PlatformCapability {
     /// Start, stop and block members, and set their join arguments.
     ControlMembers,
@@ -22,23 +32,9 @@ impl PlatformCapability {
     /// All capabilities.
     pub const ALL: [Self; 3] = [Self::ControlMembers, Self::ReadData, Self::HostAccess];
 
-    /// The labels of all capabilities.
-    pub(crate) const LABELS: &'static [&'static str] =
-        &[Self::ControlMembers.label(), Self::ReadData.label(), Self::HostAccess.label()];
-
     /// The name used in expressions and messages.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::ControlMembers => "control_members",
-            Self::ReadData => "read_data",
-            Self::HostAccess => "host_access",
-        }
-    }
-}
-
-impl fmt::Display for PlatformCapability {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.label())
+    pub fn label(self) -> &'static str {
+        self.into()
     }
 }
 

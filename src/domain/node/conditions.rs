@@ -57,7 +57,10 @@ impl NodeCondition {
 }
 
 /// What to do about a problem, mildest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantNames,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Remedy {
     /// The condition is not a problem.
     Ignore,
@@ -73,12 +76,9 @@ impl Remedy {
     /// All remedies.
     pub const ALL: [Self; 4] = [Self::Ignore, Self::Diagnose, Self::Reboot, Self::Replace];
 
-    /// The names of all remedies.
-    pub const LABELS: &'static [&'static str] = &["ignore", "diagnose", "reboot", "replace"];
-
     /// The name used in YAML, JSON and expressions.
     pub fn label(self) -> &'static str {
-        Self::LABELS[self as usize]
+        self.into()
     }
 }
 

@@ -56,7 +56,9 @@ const SHARED_FAULT_MIN_PERCENT: usize = 55;
 const LISTED_PODS_MAX: usize = 20;
 
 /// The health of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantNames,
+)]
 #[strum(serialize_all = "snake_case")]
 pub enum NodeVerdict {
     /// The node can run pods.

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use strum::VariantNames;
+
 use super::{
     codes,
     yaml::{
@@ -16,7 +18,9 @@ use super::{
 pub const API_VERSION: &str = "quorate/v1";
 
 /// Kinds of documents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumString, strum::VariantNames,
+)]
 pub enum DocumentKind {
     /// A response.
     Response,
@@ -31,17 +35,8 @@ pub enum DocumentKind {
 }
 
 impl DocumentKind {
-    /// Each kind with its name in YAML.
-    const NAMES: [(&str, Self); 5] = [
-        ("Response", Self::Response),
-        ("Playbook", Self::Playbook),
-        ("Scenario", Self::Scenario),
-        ("Hook", Self::Hook),
-        ("Override", Self::Override),
-    ];
-
     pub(super) fn parse(name: &str) -> Option<Self> {
-        Self::NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind)
+        name.parse().ok()
     }
 
     /// The lowercase name used in messages.
@@ -108,7 +103,7 @@ fn read_kind(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<DocumentKind>
     let kind = DocumentKind::parse(got);
     if kind.is_none() {
         let message = format!("`{got}` is not a known kind");
-        let help = suggest(got, &DocumentKind::NAMES.map(|(name, _)| name));
+        let help = suggest(got, DocumentKind::VARIANTS);
         sink.push(&codes::UNKNOWN_KIND, &node.span, message, help);
     }
     kind

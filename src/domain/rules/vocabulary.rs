@@ -1,9 +1,12 @@
 //! The enum values of the rule language, and the variables that each kind of expression may use.
 
+use strum::VariantNames;
+
 use super::{
     bindings::VARIABLES,
     expr::{Schema, Type},
 };
+use crate::etcd::probe::evidence::{DataState, Permanence};
 
 /// Verdicts on quorum.
 pub const QUORUM_VERDICTS: &[&str] = &[
@@ -16,10 +19,6 @@ pub const QUORUM_VERDICTS: &[&str] = &[
     "unknown",
     "not_configured",
 ];
-/// Verdicts on the API servers.
-pub const API_VERDICTS: &[&str] = &["up", "degraded", "down", "unknown"];
-/// Verdicts on a node.
-pub const NODE_VERDICTS: &[&str] = &["ready", "not_ready", "unreachable", "excluded", "unknown"];
 /// States of a run.
 pub const RUN_STATES: &[&str] = &[
     "planned",
@@ -33,11 +32,9 @@ pub const RUN_STATES: &[&str] = &[
     "cancelled",
 ];
 /// The kinds of proof that a member is permanently lost.
-pub const PERMANENCE_KINDS: &[&str] = &["disk_gone", "data_gone", "attested"];
+pub const PERMANENCE_KINDS: &[&str] = Permanence::VARIANTS;
 /// The states of a member's data directory.
-pub const DATA_STATES: &[&str] = &["present", "empty", "missing"];
-/// The values of a cluster's `mode`.
-pub const MODES: &[&str] = &["observe", "propose", "auto"];
+pub const DATA_STATES: &[&str] = DataState::VARIANTS;
 /// The ways in which etcd members can be deployed.
 pub const LAYOUTS: &[&str] = &["hosts", "static_pods", "statefulset", "endpoints"];
 /// The named locations for a member's data, as in `etcd.data_out: {to}`.

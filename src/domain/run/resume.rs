@@ -23,7 +23,7 @@ use super::{
     path::Path,
     state::{Run, StepRun, StepStatus},
 };
-use crate::rules::playbook::model::{OnError, StepKind};
+use crate::rules::playbook::model::{OnError, StepKind, nested_steps};
 
 /// The paths to retry when this parked run is resumed.
 pub fn paths_to_retry(run: &Run) -> Vec<Path> {
@@ -274,16 +274,7 @@ pub(super) fn reset_for_retry(run: &mut Run, path: &Path) {
         }
         return;
     }
-    let holds_steps = run.plan.step(path).is_some_and(|step| match &step.kind {
-        StepKind::Foreach { .. } | StepKind::Call { .. } => true,
-        StepKind::Action(_)
-        | StepKind::Wait { .. }
-        | StepKind::Expect { .. }
-        | StepKind::Require { .. }
-        | StepKind::RecordLoss { .. }
-        | StepKind::RecordNote(_)
-        | StepKind::Approve(_) => false,
-    });
+    let holds_steps = run.plan.step(path).and_then(nested_steps).is_some();
     run.entries.retain(|key, _| !key.step.belongs_to_step(path));
     // If `until` ended a loop that contains the retried path, reopen that loop, so that it evaluates `until` again.
     run.stopped.retain(|looped, _| !path.belongs_to_step(looped));

@@ -1,12 +1,11 @@
 //! The variable `cluster`.
 
+use strum::VariantNames;
+
 use super::record::{list, map, records};
 use crate::{
-    inventory::{Cluster, Etcd, Host, Triggers, platform::PlatformCapability},
-    rules::{
-        expr::Value,
-        vocabulary::{LAYOUTS, MODES},
-    },
+    inventory::{Cluster, Etcd, Host, Mode, Triggers, platform::PlatformCapability},
+    rules::{expr::Value, vocabulary::LAYOUTS},
 };
 
 records! {
@@ -17,7 +16,7 @@ records! {
         /// A value from the cluster's `labels`.
         labels: Map(&Str) => map(cluster.labels.iter().map(|(name, value)| (name.as_str(), value)));
         /// The cluster's `mode`, which determines what runs without approval.
-        mode: Word(MODES) => cluster.mode.label();
+        mode: Word(Mode::VARIANTS) => cluster.mode.label();
         /// The cluster's `triggers`.
         triggers: List(&Word(Triggers::WORDS)) => list(cluster.triggers.words().iter().copied());
         /// Whether a host or the node template has `power`.
@@ -32,7 +31,7 @@ records! {
         /// What the members' platform lets quorate do. `control_members`: start, stop and block members, and set their
         /// join arguments. `read_data`: inspect, copy and move data directories. `host_access`: run commands and edit
         /// files on the members' hosts.
-        capabilities: List(&Word(PlatformCapability::LABELS)) => capabilities_value(etcd.capabilities());
+        capabilities: List(&Word(PlatformCapability::VARIANTS)) => capabilities_value(etcd.capabilities());
         /// How the etcd members are deployed.
         layout: Word(LAYOUTS) => etcd.layout();
     }

@@ -1,5 +1,7 @@
 //! The variables `nodes` and `api`. While the API server is unresponsive, all node fields that can change are omitted.
 
+use strum::VariantNames;
+
 use super::{
     derived,
     record::{list, map, records},
@@ -12,16 +14,13 @@ use crate::{
         labels::NodeLabels,
         verdict::{Judgement as Nodes, NodeState, NodeVerdict},
     },
-    rules::{
-        expr::Value,
-        vocabulary::{API_VERDICTS, NODE_VERDICTS},
-    },
+    rules::expr::Value,
 };
 
 records! {
     NODE = fn node_value(state: &NodeState, is_read: bool, has_verdict: bool) {
         /// The verdict on the node.
-        verdict: Word(NODE_VERDICTS) => has_verdict.then(|| state.verdict.label());
+        verdict: Word(NodeVerdict::VARIANTS) => has_verdict.then(|| state.verdict.label());
         /// Whether the verdict is `ready`.
         ready: Bool => has_verdict.then_some(state.verdict == NodeVerdict::Ready);
         /// When the current verdict was first seen.
@@ -42,7 +41,7 @@ records! {
         /// The conditions that call for a remedy according to `kubernetes.conditions`, the most serious first.
         problems: List(&Str) => has_verdict.then(|| list(state.problems.iter().map(|it| &it.name)));
         /// The remedy for the first of the node's problems, or `ignore` if it has none.
-        remedy: Word(Remedy::LABELS) => has_verdict.then(|| state.remedy().label());
+        remedy: Word(Remedy::VARIANTS) => has_verdict.then(|| state.remedy().label());
         /// Whether the node is cordoned.
         cordoned: Bool => is_read.then_some(state.node.cordoned);
         /// Whether the node is being deleted.
@@ -69,7 +68,7 @@ records! {
     /// Builds the variable `api` from the verdict on the API servers.
     API = pub(crate) fn api_value(judgement: &Servers, nodes: Option<&Nodes>) {
         /// The verdict on the API servers.
-        verdict: Word(API_VERDICTS) =>
+        verdict: Word(ApiServerVerdict::VARIANTS) =>
             (judgement.verdict != ApiServerVerdict::Unknown).then(|| judgement.verdict.label());
         derived: Inline(derived::API);
         servers: List(&Record(SERVER)) => servers_value(judgement, nodes);

@@ -12,8 +12,19 @@ use crate::rules::expr::{
 };
 
 /// A method of strings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    strum::EnumString,
+    strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "camelCase")]
 pub(crate) enum StringMethod {
     CharAt,
     IndexOf,
@@ -27,34 +38,12 @@ pub(crate) enum StringMethod {
 }
 
 impl StringMethod {
-    const ALL: [Self; 9] = [
-        Self::CharAt,
-        Self::IndexOf,
-        Self::LastIndexOf,
-        Self::LowerAscii,
-        Self::Replace,
-        Self::Split,
-        Self::Substring,
-        Self::Trim,
-        Self::UpperAscii,
-    ];
-
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|method| method.name() == name)
+        name.parse().ok()
     }
 
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::CharAt => "charAt",
-            Self::IndexOf => "indexOf",
-            Self::LastIndexOf => "lastIndexOf",
-            Self::LowerAscii => "lowerAscii",
-            Self::Replace => "replace",
-            Self::Split => "split",
-            Self::Substring => "substring",
-            Self::Trim => "trim",
-            Self::UpperAscii => "upperAscii",
-        }
+        self.into()
     }
 
     /// The types of the arguments of a call that has `count` of them. `None` if there is no such overload.

@@ -26,8 +26,8 @@ use crate::rules::{
     yaml::{
         Key, Node, YamlValue,
         read::{
-            Bounds, DiagnosticSink, MapReader, boolean, duration,
-            first_line_span, list, read_keyword, report_unknown_key, suggest, text,
+            Bounds, DiagnosticSink, MapReader, boolean, duration, first_line_span, list,
+            read_keyword, report_unknown_key, suggest, text,
         },
     },
 };
