@@ -102,9 +102,11 @@ pub struct Cluster {
     /// Access to the cluster's Kubernetes API, if it has one.
     pub kubernetes: Option<Kubernetes>,
     /// The Kubernetes cluster that runs the etcd members as pods. This entry does not repair its nodes or API servers.
+    #[deprecated(note = "RENAME hosting_cluster")]
     pub hosting: Option<Kubernetes>,
     /// The namespace and name of every etcd `StatefulSet` in the inventory, if this entry has a Kubernetes API. Two
     /// kubeconfigs may lead to the same cluster, so the list includes those of all other entries.
+    #[deprecated(note = "RENAME etcd_stateful_sets")]
     pub managed_sets: Option<Arc<BTreeSet<(String, String)>>>,
     /// The management cluster that runs Cluster API and Argo CD, if it is a separate one.
     pub management: Option<Kubernetes>,
@@ -517,7 +519,8 @@ impl Cluster {
         self.shard.as_deref().unwrap_or(DEFAULT_SHARD)
     }
 
-    /// A placeholder for a cluster that was removed from the inventory. It matches no alerts and has nothing to probe.
+    /// An empty entry, such as for a cluster that has left the inventory. It matches no alerts and has nothing to probe.
+    #[deprecated(note = "RENAME placeholder")]
     pub fn retired(name: ClusterName) -> Self {
         Self {
             name,
@@ -539,7 +542,7 @@ impl Cluster {
             prometheus: None,
             alertmanager: None,
             control_targets: Vec::new(),
-            mode: Mode::Propose,
+            mode: Mode::Propose, // No repair starts without approval.
             policy: Vec::new(),
             triggers: Triggers::default(),
             loss_budget: None,
@@ -561,7 +564,7 @@ impl Cluster {
         !self.etcd.members.is_empty() || self.etcd.discovery.is_some()
     }
 
-    /// Whether a listed host or the node template has power control.
+    /// Whether a listed host, a node or the node template has power control.
     pub fn has_power(&self) -> bool {
         self.has_node_power() || self.hosts.values().any(|host| host.power.is_some())
     }

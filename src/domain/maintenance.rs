@@ -46,8 +46,8 @@ pub struct RecurringWindow {
 
 /// The end of the maintenance in progress at `now`, if any. Adjacent and overlapping windows are merged.
 pub fn current_window_end(windows: &[Window], now: Time) -> Option<Time> {
-    let further = |at: &Time| windows.iter().filter_map(|window| window.active_until(*at)).max();
-    std::iter::successors(further(&now), further).take(WINDOW_SEGMENTS_MAX).last()
+    let latest_end = |at: &Time| windows.iter().filter_map(|window| window.active_until(*at)).max();
+    std::iter::successors(latest_end(&now), latest_end).take(WINDOW_SEGMENTS_MAX).last()
 }
 
 impl Window {
@@ -69,12 +69,12 @@ impl RecurringWindow {
         let is_in = |all: &[RangeInclusive<i16>], it: i16| {
             all.is_empty() || all.iter().any(|one| one.contains(&it))
         };
-        let of_month = |day: i16| {
+        let resolve_day = |day: i16| {
             if day < 0 { i16::from(local.days_in_month()) + day + 1 } else { day }
         };
         let days = self.days_of_month.iter();
-        let days: Vec<_> = days.map(|one| of_month(*one.start())..=of_month(*one.end())).collect();
-        let is_its_day = is_in(&self.weekdays, local.weekday().to_sunday_zero_offset().into())
+        let days: Vec<_> = days.map(|one| resolve_day(*one.start())..=resolve_day(*one.end())).collect();
+        let is_matching_day = is_in(&self.weekdays, local.weekday().to_sunday_zero_offset().into())
             && is_in(&days, local.day().into())
             && is_in(&self.months, local.month().into())
             && is_in(&self.years, local.year());
@@ -83,11 +83,11 @@ impl RecurringWindow {
         let end = ends
             .max()
             .or(self.times.is_empty().then_some(MINUTES_PER_DAY))
-            .filter(|_| is_its_day)?;
-        let begun_ms = i64::from(local.second()) * 1000 + i64::from(local.millisecond());
+            .filter(|_| is_matching_day)?;
+        let ms_into_minute = i64::from(local.second()) * 1000 + i64::from(local.millisecond());
         let left = Duration::from_mins(u64::try_from(end - minute).ok()?);
-        let end = Time(at.0 - begun_ms).after(left);
-        let change = self.location.following(instant).next();
-        Some(change.map_or(end, |change| end.min(Time(change.timestamp().as_millisecond()))))
+        let end = Time(at.0 - ms_into_minute).after(left);
+        let offset_change = self.location.following(instant).next();
+        Some(offset_change.map_or(end, |offset_change| end.min(Time(offset_change.timestamp().as_millisecond()))))
     }
 }

@@ -32,10 +32,10 @@ pub struct Alerts {
     /// The row IDs by label fingerprint.
     fingerprints: FingerprintIndex,
     /// The row IDs of each owner's alerts.
-    owned: BTreeMap<OwnerId, BTreeSet<i64>>,
+    ids_by_owner: BTreeMap<OwnerId, BTreeSet<i64>>,
     /// The count and size of the alerts that match a cluster (index 0), and of those that match none (index 1).
-    shares: [AlertClassUsage; 2],
-    bounds: AlertLimits,
+    usage_by_class: [AlertClassUsage; 2],
+    limits: AlertLimits,
     last_id: i64,
 }
 
@@ -52,20 +52,20 @@ pub struct AlertUpdate {
 
 impl Alerts {
     /// Builds the table from stored alerts ([`Alert::from_row`], [`Alert::with_owner`]). They are all loaded, even if they
-    /// exceed `bounds`, because they are already on disk.
-    pub fn load(filed: impl IntoIterator<Item = Arc<Alert>>, bounds: AlertLimits) -> Self {
+    /// exceed `limits`, because they are already on disk.
+    pub fn load(stored: impl IntoIterator<Item = Arc<Alert>>, limits: AlertLimits) -> Self {
         // Bulk collection fills the B-tree's nodes completely. Inserting one by one does not.
-        let rows = filed.into_iter().map(|alert| (alert.id, alert)).collect();
-        let mut alerts = Self { rows, bounds, ..Self::default() };
+        let rows = stored.into_iter().map(|alert| (alert.id, alert)).collect();
+        let mut alerts = Self { rows, limits, ..Self::default() };
         let mut by_owner: BTreeMap<OwnerId, Vec<i64>> = BTreeMap::new();
         alerts.fingerprints.reserve(alerts.rows.len());
         for alert in alerts.rows.values() {
             by_owner.entry(alert.owner).or_default().push(alert.id);
             alerts.fingerprints.insert(alert.fingerprint, alert.id);
-            alerts.shares[alert.owner.usage_index()].add(alert);
+            alerts.usage_by_class[alert.owner.usage_index()].add(alert);
         }
         let sets = by_owner.into_iter().map(|(owner, ids)| (owner, ids.into_iter().collect()));
-        alerts.owned = sets.collect();
+        alerts.ids_by_owner = sets.collect();
         alerts.last_id = alerts.rows.last_key_value().map_or(0, |(id, _)| *id);
         alerts
     }
@@ -77,80 +77,81 @@ impl Alerts {
     /// still firing. A resolve for an unknown alert is stored, so that its delayed firing is recognised as stale.
     pub fn observe(
         &mut self,
-        delivery: &mut AlertBatch,
+        batch: &mut AlertBatch,
         incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        self.upsert(delivery, (incoming, true), owner, |alert, incoming, delivery| {
-            alert.apply_webhook(incoming, &mut delivery.held_back, delivery.at)
+        // `true`: a webhook always counts as a delivery.
+        self.upsert(batch, (incoming, true), owner, |alert, incoming, batch| {
+            alert.apply_webhook(incoming, &mut batch.ignored_as_stale, batch.at)
         })
     }
 
     /// Applies one alert that Alertmanager's API lists as firing.
     pub fn observe_listed(
         &mut self,
-        delivery: &mut AlertBatch,
+        batch: &mut AlertBatch,
         incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
         request: ListRequest,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        self.upsert(delivery, (incoming, request.delivers), owner, |alert, incoming, delivery| {
-            alert.apply_listed(incoming, request, delivery.at)
+        self.upsert(batch, (incoming, request.delivers), owner, |alert, incoming, batch| {
+            alert.apply_listed(incoming, request, batch.at)
         })
     }
 
-    /// Resolves an alert that is missing from the list of active alerts requested from Alertmanager at `asked`. Returns
+    /// Resolves an alert that is missing from Alertmanager's list, which was requested at `requested_at`. Returns
     /// `None` without resolving it if it was received since then, or if no earlier list contained it.
-    pub fn resolve_unlisted(&mut self, id: i64, asked: Time, now: Time) -> Option<AlertUpdate> {
+    pub fn resolve_unlisted(&mut self, id: i64, requested_at: Time, now: Time) -> Option<AlertUpdate> {
         self.update_if(
             id,
-            |alert| alert.listed && alert.seen_at < asked,
+            |alert| alert.listed && alert.seen_at < requested_at,
             |alert| alert.resolve_unlisted(now),
         )
     }
 
-    /// Finds the alert and applies `fold` to it, or inserts it. Alertmanager sends a group's alerts in the same order
+    /// Finds the alert and calls `apply` on it, or inserts it. Alertmanager sends a group's alerts in the same order
     /// each time, so the row after the batch's previous alert is tried before the labels are hashed.
     fn upsert(
         &mut self,
-        delivery: &mut AlertBatch,
-        (mut incoming, is_delivery): (Incoming, bool),
+        batch: &mut AlertBatch,
+        (mut incoming, counts_as_delivery): (Incoming, bool),
         owner: impl FnOnce(&Labels) -> OwnerId,
-        fold: impl Fn(&mut Alert, &Incoming, &mut AlertBatch) -> AlertArrival,
+        apply: impl Fn(&mut Alert, &Incoming, &mut AlertBatch) -> AlertArrival,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        let held = self.shares[0].held + self.shares[1].held;
-        if !is_delivery || !self.bounds.has_capacity_for_annotations(held) {
+        let usage = self.usage_by_class[0].total + self.usage_by_class[1].total;
+        if !counts_as_delivery || !self.limits.has_capacity_for_annotations(usage) {
             incoming.annotations = None;
         }
-        let next = delivery.last.take().and_then(|last| last.checked_add(1));
-        let is_it = |alert: &Alert| alert.labels == incoming.labels;
-        let mut fold = |alert: &mut Alert| {
-            delivery.last = Some(alert.id);
-            fold(alert, &incoming, delivery)
+        let next_id = batch.previous_id.take().and_then(|last| last.checked_add(1));
+        let has_same_labels = |alert: &Alert| alert.labels == incoming.labels;
+        let mut apply = |alert: &mut Alert| {
+            batch.previous_id = Some(alert.id);
+            apply(alert, &incoming, batch)
         };
-        if let Some(folded) = next.and_then(|id| self.update_if(id, is_it, &mut fold)) {
-            return Ok(folded);
+        if let Some(update) = next_id.and_then(|id| self.update_if(id, has_same_labels, &mut apply)) {
+            return Ok(update);
         }
-        let print = fingerprint(&incoming.labels);
-        let id = self.by_fingerprint(print).find(|alert| is_it(alert)).map(|alert| alert.id);
-        match id.and_then(|id| self.update_if(id, is_it, fold)) {
-            Some(folded) => Ok(folded),
-            None => self.insert_new(print, delivery, (incoming, is_delivery), owner),
+        let fingerprint = fingerprint(&incoming.labels);
+        let id = self.by_fingerprint(fingerprint).find(|alert| has_same_labels(alert)).map(|alert| alert.id);
+        match id.and_then(|id| self.update_if(id, has_same_labels, apply)) {
+            Some(update) => Ok(update),
+            None => self.insert_new(fingerprint, batch, (incoming, counts_as_delivery), owner),
         }
     }
 
     fn insert_new(
         &mut self,
-        print: u64,
-        delivery: &mut AlertBatch,
-        (incoming, is_delivery): (Incoming, bool),
+        fingerprint: u64,
+        batch: &mut AlertBatch,
+        (incoming, counts_as_delivery): (Incoming, bool),
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<AlertUpdate, AlertTableFull> {
         let owner = owner(&incoming.labels);
-        self.evict_to_fit(&incoming.labels, owner, delivery)?;
+        self.evict_to_fit(&incoming.labels, owner, batch)?;
         self.last_id += 1;
-        let mut alert = Alert::from_incoming(self.last_id, print, incoming, owner, delivery.at);
-        alert.delivered |= is_delivery && alert.firing;
+        let mut alert = Alert::from_incoming(self.last_id, fingerprint, incoming, owner, batch.at);
+        alert.delivered |= counts_as_delivery && alert.firing;
         let alert = Arc::new(alert);
         self.replace_row(alert.id, Some(&alert));
         Ok(AlertUpdate { arrival: AlertArrival::New(alert.id), alert, before: None })
@@ -159,16 +160,16 @@ impl Alerts {
     fn update_if(
         &mut self,
         id: i64,
-        is_meant: impl FnOnce(&Alert) -> bool,
-        fold: impl FnOnce(&mut Alert) -> AlertArrival,
+        predicate: impl FnOnce(&Alert) -> bool,
+        apply: impl FnOnce(&mut Alert) -> AlertArrival,
     ) -> Option<AlertUpdate> {
-        let place = self.rows.get_mut(&id).filter(|alert| is_meant(alert))?;
-        let mut after = Alert::clone(place);
-        let seen = fold(&mut after);
-        let before = std::mem::replace(place, Arc::new(after));
-        let alert = Arc::clone(place);
+        let row = self.rows.get_mut(&id).filter(|alert| predicate(alert))?;
+        let mut after = Alert::clone(row);
+        let arrival = apply(&mut after);
+        let before = std::mem::replace(row, Arc::new(after));
+        let alert = Arc::clone(row);
         self.update_indexes(alert.id, Some(&before), Some(&alert));
-        Some(AlertUpdate { arrival: seen, alert, before: Some(before) })
+        Some(AlertUpdate { arrival, alert, before: Some(before) })
     }
 
     /// Evicts the oldest resolved alerts until one more fits. Alerts that match no cluster have a smaller quota and
@@ -177,23 +178,22 @@ impl Alerts {
         &mut self,
         labels: &Labels,
         owner: OwnerId,
-        delivery: &mut AlertBatch,
+        batch: &mut AlertBatch,
     ) -> Result<(), AlertTableFull> {
-        let alone = owner.usage_index();
+        let class_index = owner.usage_index();
         loop {
-            let all = self.shares[0].held + self.shares[1].held;
-            let fits = self.bounds.has_capacity_for(all, labels)
+            let usage = self.usage_by_class[0].total + self.usage_by_class[1].total;
+            let fits = self.limits.has_capacity_for(usage, labels)
                 && (owner != OwnerId::NONE
-                    || self.bounds.unmatched().has_capacity_for(self.shares[alone].held, labels));
+                    || self.limits.unmatched().has_capacity_for(self.usage_by_class[class_index].total, labels));
             if fits {
                 return Ok(());
             }
-            // `shares[0]` tracks the alerts that match a cluster, and `shares[1]` the others. An alert that matches a
-            // cluster may evict from both, and any other only from `shares[1]`.
+            // An alert that matches a cluster (class 0) may evict from both classes, and any other only from class 1.
             let oldest =
-                self.shares[alone..].iter().filter_map(AlertClassUsage::oldest_resolved).min();
+                self.usage_by_class[class_index..].iter().filter_map(AlertClassUsage::oldest_resolved).min();
             let (_, id) = oldest.ok_or(AlertTableFull { unmatched: owner == OwnerId::NONE })?;
-            delivery.evicted.extend(self.forget(id));
+            batch.evicted.extend(self.forget(id));
         }
     }
 
@@ -210,31 +210,31 @@ impl Alerts {
     /// Changes an alert's owner. Returns the previous owner if it was a different one.
     pub fn set_owner(&mut self, id: i64, owner: OwnerId) -> Option<OwnerId> {
         let before = self.get(id).filter(|alert| alert.owner != owner)?;
-        let had = before.owner;
+        let old_owner = before.owner;
         let after = Alert { owner, ..Alert::clone(before) };
         self.replace_row(id, Some(&Arc::new(after)));
-        Some(had)
+        Some(old_owner)
     }
 
-    /// Scans up to `most` alerts after the ID `after`. Returns the IDs of the expired ones, and the cursor for the next
-    /// scan. A firing alert expires `keep` after it was last received, and a resolved one `keep` after it resolved.
+    /// Scans up to `scan_limit` alerts after the ID `after`. Returns the IDs of the expired ones, and the cursor for the
+    /// next scan. An alert expires `retention` after it was last received or, if it is resolved, after it resolved.
     pub fn expired(
         &self,
         after: Option<i64>,
-        most: usize,
+        scan_limit: usize,
         now: Time,
-        keep: Duration,
+        retention: Duration,
     ) -> (Vec<i64>, Option<i64>) {
-        let is_old = |alert: &Alert| {
+        let is_expired = |alert: &Alert| {
             let last = if alert.firing { alert.seen_at } else { alert.changed_at };
-            now.since(last) > keep
+            now.since(last) > retention
         };
-        let (mut old, mut last, mut count) = (Vec::new(), None, 0);
-        for alert in self.iter_after(after).take(most) {
-            old.extend(is_old(alert).then_some(alert.id));
+        let (mut expired_ids, mut last, mut count) = (Vec::new(), None, 0);
+        for alert in self.iter_after(after).take(scan_limit) {
+            expired_ids.extend(is_expired(alert).then_some(alert.id));
             (last, count) = (Some(alert.id), count + 1);
         }
-        (old, last.filter(|_| count == most))
+        (expired_ids, last.filter(|_| count == scan_limit))
     }
 
     /// Inserts, replaces or removes an alert, and updates the indexes and counts.
@@ -248,32 +248,32 @@ impl Alerts {
     }
 
     fn update_indexes(&mut self, id: i64, before: Option<&Alert>, after: Option<&Alert>) {
-        let place = |alert: &Alert| {
+        let indexed_fields = |alert: &Alert| {
             (alert.owner, (!alert.firing).then_some(alert.changed_at), alert.annotation_bytes())
         };
-        if before.map(place) == after.map(place) {
+        if before.map(indexed_fields) == after.map(indexed_fields) {
             return;
         }
         if let Some(alert) = before {
-            self.shares[alert.owner.usage_index()].remove(alert);
+            self.usage_by_class[alert.owner.usage_index()].remove(alert);
         }
         if let Some(alert) = after {
-            self.shares[alert.owner.usage_index()].add(alert);
+            self.usage_by_class[alert.owner.usage_index()].add(alert);
         }
-        let (had, has) = (before.map(|alert| alert.owner), after.map(|alert| alert.owner));
-        if had == has {
+        let (old_owner, new_owner) = (before.map(|alert| alert.owner), after.map(|alert| alert.owner));
+        if old_owner == new_owner {
             return;
         }
-        if let Some(owner) = had
-            && let Some(ids) = self.owned.get_mut(&owner)
+        if let Some(owner) = old_owner
+            && let Some(ids) = self.ids_by_owner.get_mut(&owner)
         {
             ids.remove(&id);
             if ids.is_empty() {
-                self.owned.remove(&owner);
+                self.ids_by_owner.remove(&owner);
             }
         }
-        if let Some(owner) = has {
-            self.owned.entry(owner).or_default().insert(id);
+        if let Some(owner) = new_owner {
+            self.ids_by_owner.entry(owner).or_default().insert(id);
         }
         match (before, after) {
             (None, Some(new)) => self.fingerprints.insert(new.fingerprint, id),
@@ -293,8 +293,8 @@ impl Alerts {
     }
 
     /// The alerts with this fingerprint. There is more than one only after a hash collision.
-    pub fn by_fingerprint(&self, print: u64) -> impl Iterator<Item = &Arc<Alert>> {
-        self.fingerprints.row_ids(print).filter_map(|id| self.rows.get(&id))
+    pub fn by_fingerprint(&self, fingerprint: u64) -> impl Iterator<Item = &Arc<Alert>> {
+        self.fingerprints.row_ids(fingerprint).filter_map(|id| self.rows.get(&id))
     }
 
     /// All alerts, ordered by row ID.
@@ -314,24 +314,24 @@ impl Alerts {
         after: Option<i64>,
     ) -> impl Iterator<Item = &Arc<Alert>> {
         let ids =
-            self.owned.get(&owner).into_iter().flat_map(move |ids| ids.range(range_after(after)));
+            self.ids_by_owner.get(&owner).into_iter().flat_map(move |ids| ids.range(range_after(after)));
         ids.filter_map(|id| self.rows.get(id))
     }
 
     /// The owners that have at least one alert.
     pub fn owners(&self) -> impl Iterator<Item = OwnerId> {
-        self.owned.keys().copied()
+        self.ids_by_owner.keys().copied()
     }
 
     /// The number of alerts in each state, and their memory use.
     pub fn counts(&self) -> AlertCounts {
-        let [matched, unmatched] = &self.shares;
+        let [matched, unmatched] = &self.usage_by_class;
         let resolved = matched.resolved_count() + unmatched.resolved_count();
-        let all = matched.held + unmatched.held;
+        let all = matched.total + unmatched.total;
         AlertCounts {
             firing: all.count - resolved,
             resolved,
-            unmatched: unmatched.held.count,
+            unmatched: unmatched.total.count,
             bytes: all.bytes,
         }
     }

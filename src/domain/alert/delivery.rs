@@ -17,24 +17,26 @@ pub struct AlertBatch {
     /// The alerts that were evicted to make space for the batch, in order.
     pub evicted: Vec<Arc<Alert>>,
     /// The row IDs of the firings that were ignored as stale in this batch.
-    pub(super) held_back: BTreeSet<i64>,
+    pub(super) ignored_as_stale: BTreeSet<i64>,
     /// The row ID of the batch's previous alert, if that was already in the table.
-    pub(super) last: Option<i64>,
+    pub(super) previous_id: Option<i64>,
 }
 
 /// A request for Alertmanager's list of alerts.
 #[derive(Clone, Copy, Debug)]
 pub struct ListRequest {
     /// When the list was requested, by the local clock. A resolve received since then takes precedence over the list.
+    #[deprecated(note = "RENAME requested_at")]
     pub asked: Time,
-    /// Whether the list delivers its alerts, because the cluster has no route to the webhook. Otherwise it only
-    /// updates their state.
+    /// Whether the listed alerts count as delivered and so may open incidents, because the cluster has no route to the
+    /// webhook. Otherwise the list only updates their state.
+    #[deprecated(note = "RENAME counts_as_delivery")]
     pub delivers: bool,
 }
 
 impl AlertBatch {
     /// Starts a batch that arrived at `now`.
     pub fn at(now: Time) -> Self {
-        Self { at: now, evicted: Vec::new(), held_back: BTreeSet::new(), last: None }
+        Self { at: now, evicted: Vec::new(), ignored_as_stale: BTreeSet::new(), previous_id: None }
     }
 }

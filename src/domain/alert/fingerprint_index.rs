@@ -20,21 +20,21 @@ impl FingerprintIndex {
         self.first.reserve(more);
     }
 
-    pub(super) fn insert(&mut self, print: u64, id: i64) {
-        if *self.first.entry(print).or_insert(id) != id {
-            self.collisions.insert((print, id));
+    pub(super) fn insert(&mut self, fingerprint: u64, id: i64) {
+        if *self.first.entry(fingerprint).or_insert(id) != id {
+            self.collisions.insert((fingerprint, id));
         }
     }
 
-    pub(super) fn remove(&mut self, print: u64, id: i64) {
-        if !self.collisions.remove(&(print, id)) {
-            self.first.remove(&print);
+    pub(super) fn remove(&mut self, fingerprint: u64, id: i64) {
+        if !self.collisions.remove(&(fingerprint, id)) {
+            self.first.remove(&fingerprint);
         }
     }
 
-    pub(super) fn row_ids(&self, print: u64) -> impl Iterator<Item = i64> {
-        let further = self.collisions.range((print, i64::MIN)..=(print, i64::MAX));
-        self.first.get(&print).copied().into_iter().chain(further.map(|(_, id)| *id))
+    pub(super) fn row_ids(&self, fingerprint: u64) -> impl Iterator<Item = i64> {
+        let collided = self.collisions.range((fingerprint, i64::MIN)..=(fingerprint, i64::MAX));
+        self.first.get(&fingerprint).copied().into_iter().chain(collided.map(|(_, id)| *id))
     }
 }
 

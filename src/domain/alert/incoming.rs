@@ -32,13 +32,13 @@ impl Incoming {
     /// if its end is missing or in the future. A resolve without an end time ends at `now`.
     pub fn new(
         labels: Labels,
-        status: Option<bool>,
+        is_status_firing: Option<bool>,
         starts_at: Time,
         ends_at: Option<Time>,
         now: Time,
     ) -> Self {
         let ends_at = ends_at.filter(|end| *end != NO_TIME);
-        let firing = status.unwrap_or_else(|| ends_at.is_none_or(|end| end > now));
+        let firing = is_status_firing.unwrap_or_else(|| ends_at.is_none_or(|end| end > now));
         let ends_at = if firing { None } else { Some(ends_at.unwrap_or(now)) };
         Self { labels, firing, starts_at, ends_at, silenced: None, annotations: None }
     }

@@ -76,24 +76,25 @@ pub struct Alert {
     /// Whether a firing notification was ignored as probably delayed since the alert last resolved. If so, the next one
     /// is accepted. Not persisted, so a restart may cause one more to be ignored, but none later than `GROUP_INTERVAL`
     /// after the resolve.
-    pub(super) doubted: bool,
+    pub(super) has_ignored_firing: bool,
 }
 
 impl Alert {
     /// Creates the state for a new label set.
     pub(super) fn from_incoming(
         id: i64,
-        print: u64,
+        fingerprint: u64,
         incoming: Incoming,
         owner: OwnerId,
         now: Time,
     ) -> Self {
+        // Only an alert from a webhook has no `silenced`.
         let delivered = incoming.firing && incoming.silenced.is_none();
         Self {
             id,
             labels: incoming.labels,
             annotations: incoming.annotations.filter(|_| incoming.firing),
-            fingerprint: print,
+            fingerprint,
             firing: incoming.firing,
             starts_at: incoming.starts_at,
             ends_at: incoming.ends_at.map(|end| end.min(now)),
@@ -104,7 +105,7 @@ impl Alert {
             delivered,
             listed: incoming.silenced.is_some(),
             owner,
-            doubted: false,
+            has_ignored_firing: false,
         }
     }
 
@@ -133,25 +134,25 @@ impl Alert {
         self.silenced || !self.delivered
     }
 
-    /// Applies an alert from a webhook. `held_back` holds the rows already ignored as stale in the same delivery.
+    /// Applies an alert from a webhook. `ignored_as_stale` holds the row IDs that this batch has already ignored.
     pub(super) fn apply_webhook(
         &mut self,
         incoming: &Incoming,
-        held_back: &mut BTreeSet<i64>,
+        ignored_as_stale: &mut BTreeSet<i64>,
         now: Time,
     ) -> AlertArrival {
-        if self.is_stale_delivery(incoming, held_back, now) {
+        if self.is_stale_delivery(incoming, ignored_as_stale, now) {
             if incoming.firing {
-                self.doubted = true;
-                held_back.insert(self.id);
+                self.has_ignored_firing = true;
+                ignored_as_stale.insert(self.id);
             }
             return AlertArrival::OldNews(self.id);
         }
-        let first = incoming.firing && !self.delivered;
+        let is_first_delivery = incoming.firing && !self.delivered;
         self.delivered |= incoming.firing;
-        let ends = incoming.firing && self.silenced && now.since(self.silenced_at) > GROUP_INTERVAL;
-        self.silenced &= !ends;
-        self.merge_incoming(incoming, first || ends, now)
+        let clears_silence = incoming.firing && self.silenced && now.since(self.silenced_at) > GROUP_INTERVAL;
+        self.silenced &= !clears_silence;
+        self.merge_incoming(incoming, is_first_delivery || clears_silence, now)
     }
 
     /// Applies a firing alert from an Alertmanager list. The list overrides a resolve, unless the resolve arrived after
@@ -159,18 +160,18 @@ impl Alert {
     pub(super) fn apply_listed(
         &mut self,
         incoming: &Incoming,
-        ListRequest { asked, delivers }: ListRequest,
+        request: ListRequest,
         now: Time,
     ) -> AlertArrival {
-        let began_before = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
-        if !self.firing && began_before && self.changed_at >= asked {
+        let began_before_resolve = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
+        if !self.firing && began_before_resolve && self.changed_at >= request.asked {
             return AlertArrival::OldNews(self.id);
         }
-        let first = !self.listed || (delivers && !self.delivered);
+        let changed = !self.listed || (request.delivers && !self.delivered);
         self.listed = true;
         // A firing that was ignored as stale still counts as delivered.
-        self.delivered |= delivers || self.doubted;
-        self.merge_incoming(incoming, first, now)
+        self.delivered |= request.delivers || self.has_ignored_firing;
+        self.merge_incoming(incoming, changed, now)
     }
 
     /// Resolves an alert that Alertmanager no longer lists. The alert may only be missing because Alertmanager
@@ -217,11 +218,11 @@ impl Alert {
                 // Persist a later end time, so that stale deliveries are still recognised after a restart.
                 changed |= ends_at > self.ends_at;
                 self.ends_at = ends_at.max(self.ends_at);
-                self.doubted = false;
+                self.has_ignored_firing = false;
             }
         }
-        let is_new = |sent: &Labels| links::replaces(sent, self.annotations.as_ref());
-        if self.firing && incoming.annotations.as_ref().is_some_and(is_new) {
+        let replaces_annotations = |sent: &Labels| links::replaces(sent, self.annotations.as_ref());
+        if self.firing && incoming.annotations.as_ref().is_some_and(replaces_annotations) {
             self.annotations.clone_from(&incoming.annotations);
             changed = true;
         }
@@ -234,24 +235,24 @@ impl Alert {
         self.listed &= firing;
         self.annotations = None;
         self.changed_at = now;
-        self.doubted = false;
+        self.has_ignored_firing = false;
     }
 
     /// Whether `incoming` is about an earlier period of firing that has already ended, because it was delayed or its
-    /// sender lags. `held_back` lists the alerts already ignored as stale in this webhook request.
-    fn is_stale_delivery(&self, incoming: &Incoming, held_back: &BTreeSet<i64>, now: Time) -> bool {
+    /// sender lags. `ignored_as_stale` holds the row IDs that this batch has already ignored.
+    fn is_stale_delivery(&self, incoming: &Incoming, ignored_as_stale: &BTreeSet<i64>, now: Time) -> bool {
         if incoming.firing {
-            let began_before = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
-            let is_first = !self.doubted || held_back.contains(&self.id);
-            let is_soon = now.since(self.changed_at) <= GROUP_INTERVAL;
+            let began_before_resolve = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
+            let is_first_batch = !self.has_ignored_firing || ignored_as_stale.contains(&self.id);
+            let is_soon_after_resolve = now.since(self.changed_at) <= GROUP_INTERVAL;
             let is_same_sender = incoming.starts_at == self.starts_at;
-            return !self.firing && began_before && is_same_sender && is_first && is_soon;
+            return !self.firing && began_before_resolve && is_same_sender && is_first_batch && is_soon_after_resolve;
         }
         // A resolve is stale if it ends no later than the last resolve, or if both its start and its end precede the
         // start of the current firing. Its end alone is not enough, because a sender may report an end that precedes
         // the start.
         let Some(end) = incoming.ends_at.filter(|_| self.firing) else { return false };
-        let is_known = self.ends_at.is_some_and(|last| end <= last);
-        is_known || (end < self.starts_at && incoming.starts_at < self.starts_at)
+        let is_already_resolved = self.ends_at.is_some_and(|last| end <= last);
+        is_already_resolved || (end < self.starts_at && incoming.starts_at < self.starts_at)
     }
 }

@@ -105,8 +105,8 @@ impl<N: AsRef<str>> Builder<N> {
             return;
         }
         // Names usually differ in the first byte, so a bytewise comparison is cheaper than calling `memcmp`.
-        let is_next = |last: &N| last.as_ref().bytes().lt(name.as_ref().bytes());
-        self.is_normalized &= !value.is_empty() && self.last.as_ref().is_none_or(is_next);
+        let sorts_after = |last: &N| last.as_ref().bytes().lt(name.as_ref().bytes());
+        self.is_normalized &= !value.is_empty() && self.last.as_ref().is_none_or(sorts_after);
         packed::push_label(&mut self.text, name.as_ref(), value);
         self.last = Some(name);
     }
@@ -228,25 +228,25 @@ pub struct Matchers {
 impl Matchers {
     /// Parses the `{name="value", …}` syntax.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
-        let mut at = MatcherParser { text, at: 0, patterns: PatternCompiler::default() };
-        at.skip_whitespace();
-        at.expect('{')?;
+        let mut parser = MatcherParser { text, at: 0, patterns: PatternCompiler::default() };
+        parser.skip_whitespace();
+        parser.expect('{')?;
         let mut all = Vec::new();
         loop {
-            at.skip_whitespace();
-            if at.eat('}') {
+            parser.skip_whitespace();
+            if parser.eat('}') {
                 break;
             }
-            all.push(at.parse_matcher()?);
-            at.skip_whitespace();
-            if !at.eat(',') {
-                at.expect('}')?;
+            all.push(parser.parse_matcher()?);
+            parser.skip_whitespace();
+            if !parser.eat(',') {
+                parser.expect('}')?;
                 break;
             }
         }
-        at.skip_whitespace();
-        if at.at != text.len() {
-            return Err(at.error_here("unexpected text after `}`"));
+        parser.skip_whitespace();
+        if parser.at != text.len() {
+            return Err(parser.error_here("unexpected text after `}`"));
         }
         Ok(Self { all, if_present: Vec::new(), text: text.to_owned() })
     }
@@ -292,8 +292,8 @@ impl Matchers {
 
     /// The value that an `=` matcher requires for the label `name`. It may be empty.
     pub fn required_value(&self, name: &str) -> Option<&str> {
-        let mut own = self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
-        own.find_map(|matcher| match &matcher.test {
+        let mut on_label = self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
+        on_label.find_map(|matcher| match &matcher.test {
             MatcherValue::Equal(value) => Some(value.as_str()),
             MatcherValue::Pattern(..) => None,
         })

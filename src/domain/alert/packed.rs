@@ -8,7 +8,7 @@
 //! Stored rows use this encoding. Never add or change a tag without a new row format, or one label set would have two
 //! encodings.
 
-macro_rules! known {
+macro_rules! label_name_tags {
     ($($tag:literal $name:literal,)*) => {
         fn tag_of(name: &str) -> Option<u8> {
             match name {
@@ -27,7 +27,7 @@ macro_rules! known {
 }
 
 // Label names that are common in Prometheus, Alertmanager and standard alerting rules.
-known! {
+label_name_tags! {
     1 "app", 2 "env", 3 "job", 4 "pod", 5 "host", 6 "node", 7 "team", 8 "zone", 9 "group",
     10 "phase", 11 "shard", 12 "stage", 13 "device", 14 "fstype", 15 "reason", 16 "region",
     17 "status", 18 "cluster", 19 "replica", 20 "service", 21 "endpoint", 22 "hostname",

@@ -61,35 +61,35 @@ fn describe_error(error: &Error) -> String {
 fn translate_re2(pattern: &str) -> String {
     let (mut out, mut rest, mut in_class) = (String::new(), pattern, false);
     while let Some(first) = rest.chars().next() {
-        let mut taken = first.len_utf8();
-        match (first, rest[taken..].chars().next()) {
+        let mut consumed = first.len_utf8();
+        match (first, rest[consumed..].chars().next()) {
             ('\\', Some('Q')) => {
                 let (literal, after) = rest[2..].split_once(r"\E").unwrap_or((&rest[2..], ""));
                 out.push_str(&regex::escape(literal));
-                taken = rest.len() - after.len();
+                consumed = rest.len() - after.len();
             }
             ('\\', Some(second)) => {
-                taken += second.len_utf8();
-                out.push_str(translate_escape(second).unwrap_or(&rest[..taken]));
+                consumed += second.len_utf8();
+                out.push_str(translate_escape(second).unwrap_or(&rest[..consumed]));
             }
             ('[', Some(':')) if in_class && rest.contains(":]") => {
-                taken = rest.find(":]").map_or(taken, |at| at + 2);
-                out.push_str(&rest[..taken]);
+                consumed = rest.find(":]").map_or(consumed, |at| at + 2);
+                out.push_str(&rest[..consumed]);
             }
             ('[' | '&' | '~', _) if in_class => out.extend(['\\', first]),
             ('[', _) => {
                 // A `]` at the start of a class is a literal.
-                taken =
+                consumed =
                     ["[^]", "[]"].iter().find(|it| rest.starts_with(**it)).map_or(1, |it| it.len());
                 in_class = true;
-                out.push_str(&rest[..taken]);
+                out.push_str(&rest[..consumed]);
             }
             _ => {
                 in_class &= first != ']';
                 out.push(first);
             }
         }
-        rest = &rest[taken..];
+        rest = &rest[consumed..];
     }
     out
 }

@@ -32,13 +32,13 @@ impl AlertLimits {
     }
 
     /// Whether more annotations may be stored. The second half of the space is reserved for the alerts themselves.
-    pub(super) fn has_capacity_for_annotations(self, held: AlertUsage) -> bool {
-        held.bytes < self.bytes / 2
+    pub(super) fn has_capacity_for_annotations(self, usage: AlertUsage) -> bool {
+        usage.bytes < self.bytes / 2
     }
 
-    pub(super) fn has_capacity_for(self, held: AlertUsage, labels: &Labels) -> bool {
-        held.count < self.alerts
-            && held.bytes.saturating_add(alert_memory_bytes(labels)) <= self.bytes
+    pub(super) fn has_capacity_for(self, usage: AlertUsage, labels: &Labels) -> bool {
+        usage.count < self.alerts
+            && usage.bytes.saturating_add(alert_memory_bytes(labels)) <= self.bytes
     }
 }
 
@@ -84,23 +84,23 @@ impl Add for AlertUsage {
 /// Usage and eviction order for one class of alerts: those that match a cluster, or those that match none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AlertClassUsage {
-    pub(super) held: AlertUsage,
+    pub(super) total: AlertUsage,
     /// The resolve time and row ID of each resolved alert, oldest first.
     resolved: BTreeSet<(Time, i64)>,
 }
 
 impl AlertClassUsage {
     pub(super) fn add(&mut self, alert: &Alert) {
-        self.held.count += 1;
-        self.held.bytes += alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
+        self.total.count += 1;
+        self.total.bytes += alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
         if !alert.firing {
             self.resolved.insert((alert.changed_at, alert.id));
         }
     }
 
     pub(super) fn remove(&mut self, alert: &Alert) {
-        self.held.count -= 1;
-        self.held.bytes -= alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
+        self.total.count -= 1;
+        self.total.bytes -= alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
         if !alert.firing {
             self.resolved.remove(&(alert.changed_at, alert.id));
         }

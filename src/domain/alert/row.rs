@@ -150,7 +150,7 @@ impl Alert {
             // webhook delivered it, must have come from Alertmanager's list of active alerts.
             listed: row.listed || row.silenced || (row.firing && !row.delivered),
             owner: OwnerId::NONE,
-            doubted: false,
+            has_ignored_firing: false,
         })
     }
 }
@@ -243,7 +243,7 @@ mod tests {
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
                 id: 1, fingerprint: fingerprint(&labels), labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
-                silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false, annotations: None,
+                silenced_at: now, delivered, listed, owner: OwnerId::NONE, has_ignored_firing: false, annotations: None,
             };
             prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);
         }

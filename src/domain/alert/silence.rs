@@ -35,12 +35,13 @@ pub struct KnownSilences {
     /// The labels of each member's Prometheus target. Empty if they were not read.
     pub targets: BTreeMap<MemberName, Labels>,
     /// When the silences were requested.
+    #[deprecated(note = "RENAME requested_at")]
     pub asked: Time,
 }
 
 impl KnownSilences {
-    /// Whether a silence covers a firing alert. An alert that was received long after the silences were read shows
-    /// that they are outdated.
+    /// Whether an active silence matches the alert. False if the alert was received more than `GROUP_INTERVAL` after
+    /// the silences were requested, because Alertmanager sends no silenced alerts, so the silences are outdated.
     pub(crate) fn cover(&self, alert: &Alert, now: Time) -> bool {
         alert.seen_at.since(self.asked) <= GROUP_INTERVAL
             && self
@@ -65,6 +66,7 @@ pub enum SilenceReading {
 #[derive(Clone, Debug)]
 pub struct UnreadableSilences {
     /// When they were requested.
+    #[deprecated(note = "RENAME requested_at")]
     pub asked: Time,
     /// The error.
     pub why: String,
@@ -76,6 +78,7 @@ pub(crate) struct FaultAlerts<'r> {
     /// The matchers of the signals that open the fault's incident.
     pub(crate) signals: Vec<&'r Matchers>,
     /// Whether the alert of each name describes this fault. For a missing name, that is unknown.
+    #[deprecated(note = "RENAME describes_fault")]
     pub(crate) describes: BTreeMap<&'r str, bool>,
 }
 
@@ -87,21 +90,21 @@ impl FaultAlerts<'_> {
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
-        let spelled = self.signals.iter().flat_map(|signal| spelled_names(signal));
-        spelled.chain(self.describes.keys().copied())
+        let literal = self.signals.iter().flat_map(|signal| literal_names(signal));
+        literal.chain(self.describes.keys().copied())
     }
 
-    /// Whether a silence that allows the alert `name` is meant for this fault. It is if it leaves no other alert that
-    /// could report the fault.
+    /// Whether a silence that allows the alert `name` is meant for this fault. It is if that alert describes the fault,
+    /// or if the silence leaves no other alert that could report it.
     fn coverage_of_name(&self, name: &str, silence: &Matchers) -> Coverage {
-        let is_complete = self.signals.iter().all(|signal| spells_all_names(signal));
+        let are_all_names_known = self.signals.iter().all(|signal| allows_only_literal_names(signal));
         let mut unsilenced = self.names().filter(|other| !silence.allows(ALERT_NAME, other));
         let is_unrelated = |other: &str| self.describes.get(other) == Some(&false);
         match self.describes.get(name) {
             Some(true) => Coverage::Yes,
-            Some(false) if is_complete && unsilenced.next().is_none() => Coverage::Yes,
+            Some(false) if are_all_names_known && unsilenced.next().is_none() => Coverage::Yes,
             Some(false) => Coverage::No,
-            None if is_complete && unsilenced.all(is_unrelated) => Coverage::Yes,
+            None if are_all_names_known && unsilenced.all(is_unrelated) => Coverage::Yes,
             None => Coverage::Unknown,
         }
     }
@@ -139,8 +142,8 @@ impl Silence {
         fault: &FaultAlerts<'l>,
         label: impl Fn(&str) -> Option<&'l str>,
     ) -> Coverage {
-        let of_signal = |signal: &'l Matchers| {
-            let of_label = |name: &str| {
+        let signal_coverage = |signal: &'l Matchers| {
+            let label_coverage = |name: &str| {
                 if name == ALERT_NAME {
                     return self.covers_name(fault, signal);
                 }
@@ -150,22 +153,22 @@ impl Silence {
                     None => Coverage::Unknown,
                 }
             };
-            self.matchers.names().map(of_label).min().unwrap_or(Coverage::Yes)
+            self.matchers.names().map(label_coverage).min().unwrap_or(Coverage::Yes)
         };
         let signals = fault.signals.iter().copied().filter(|signal| self.may_overlap(signal));
-        signals.map(of_signal).max().unwrap_or(Coverage::No)
+        signals.map(signal_coverage).max().unwrap_or(Coverage::No)
     }
 
     /// Whether the silence names an alert of `signal` that describes the fault. Two patterns cannot be compared, so this
-    /// tries the names that are spelled out.
+    /// tries the names that are given literally.
     fn covers_name(&self, fault: &FaultAlerts<'_>, signal: &Matchers) -> Coverage {
-        let names = fault.names().chain(spelled_names(&self.matchers));
+        let names = fault.names().chain(literal_names(&self.matchers));
         let shared = names.filter(|name| {
             signal.allows(ALERT_NAME, name) && self.matchers.allows(ALERT_NAME, name)
         });
         let found = shared.map(|name| fault.coverage_of_name(name, &self.matchers)).max();
-        let is_spelled = spelled_names(signal).next().is_some() || spells_all_names(&self.matchers);
-        found.unwrap_or(if is_spelled { Coverage::No } else { Coverage::Unknown })
+        let has_literal_names = literal_names(signal).next().is_some() || allows_only_literal_names(&self.matchers);
+        found.unwrap_or(if has_literal_names { Coverage::No } else { Coverage::Unknown })
     }
 }
 
@@ -181,9 +184,9 @@ impl fmt::Display for Silence {
 
 /// The alternatives of each matcher that requires an alert name.
 fn name_alternatives(matchers: &Matchers) -> impl Iterator<Item = impl Iterator<Item = &str>> {
-    let own =
+    let on_name =
         matchers.as_tuples().filter(|(name, _, _, is_negated)| *name == ALERT_NAME && !is_negated);
-    own.map(|(_, value, ..)| value.split('|').map(|name| name.trim_matches(['(', ')'])))
+    on_name.map(|(_, value, ..)| value.split('|').map(|name| name.trim_matches(['(', ')'])))
 }
 
 fn is_literal(name: &str) -> bool {
@@ -191,12 +194,12 @@ fn is_literal(name: &str) -> bool {
 }
 
 /// The alert names that a matcher list gives literally.
-fn spelled_names(matchers: &Matchers) -> impl Iterator<Item = &str> {
+fn literal_names(matchers: &Matchers) -> impl Iterator<Item = &str> {
     name_alternatives(matchers).flatten().filter(|name| is_literal(name))
 }
 
 /// Whether a matcher list allows no alert names but those that it gives literally.
-fn spells_all_names(matchers: &Matchers) -> bool {
+fn allows_only_literal_names(matchers: &Matchers) -> bool {
     name_alternatives(matchers).any(|mut names| names.all(is_literal))
 }
 

@@ -6,8 +6,8 @@
 /// Implements `kind()` and the list `KINDS` for an enum. Arms after `else` delegate to a nested record, and add nothing
 /// to the list.
 macro_rules! kinds {
-    ($of:ident { $($event:pat => $kind:literal,)* } $(else { $($other:pat => $asked:expr,)* })?) => {
-        impl $of {
+    ($enum_name:ident { $($event:pat => $kind:literal,)* } $(else { $($other:pat => $nested_kind:expr,)* })?) => {
+        impl $enum_name {
             /// The kinds of this enum's variants, without those of nested records.
             pub const KINDS: &[&'static str] = &[$($kind),*];
 
@@ -15,7 +15,7 @@ macro_rules! kinds {
             pub fn kind(&self) -> &'static str {
                 match self {
                     $($event => $kind,)*
-                    $($($other => $asked,)*)?
+                    $($($other => $nested_kind,)*)?
                 }
             }
         }

@@ -55,8 +55,8 @@ impl FromStr for Time {
 
     /// RFC 3339, with any offset and any number of decimals (cut to milliseconds).
     fn from_str(text: &str) -> Result<Self, TimeError> {
-        let unusual = || text.parse::<jiff::Timestamp>().ok().map(|at| Self(at.as_millisecond()));
-        let at = text::parse_timestamp(text.as_bytes()).or_else(unusual);
+        let parse_with_jiff = || text.parse::<jiff::Timestamp>().ok().map(|at| Self(at.as_millisecond()));
+        let at = text::parse_timestamp(text.as_bytes()).or_else(parse_with_jiff);
         at.filter(|at| (Self::MIN..=Self::MAX).contains(at)).ok_or_else(|| TimeError(text.into()))
     }
 }
@@ -120,30 +120,30 @@ impl<'de> Deserialize<'de> for Time {
 /// Parses a duration such as `1d2h3m4s5ms`: whole numbers with a unit each, and no spaces. The limit is
 /// [`DURATION_MAX`].
 pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
-    let syntax = || DurationError::Syntax(text.into());
+    let syntax_error = || DurationError::Syntax(text.into());
     let mut rest = text;
     let mut total: u64 = 0;
     if rest.is_empty() {
-        return Err(syntax());
+        return Err(syntax_error());
     }
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).filter(|n| *n > 0);
-        let digits = digits.ok_or_else(syntax)?;
-        let unit =
-            rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |n| n + digits);
-        let factor: u64 = match &rest[digits..unit] {
+        let digits_end = rest.find(|c: char| !c.is_ascii_digit()).filter(|n| *n > 0);
+        let digits_end = digits_end.ok_or_else(syntax_error)?;
+        let unit_end =
+            rest[digits_end..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |n| n + digits_end);
+        let factor: u64 = match &rest[digits_end..unit_end] {
             "ms" => 1,
             "s" => 1000,
             "m" => 60_000,
             "h" => 3_600_000,
             "d" => 86_400_000,
             "w" => 604_800_000,
-            _ => return Err(syntax()),
+            _ => return Err(syntax_error()),
         };
         // The slice has only digits, so a parse error means overflow.
-        let count = rest[..digits].parse().unwrap_or(u64::MAX);
+        let count = rest[..digits_end].parse().unwrap_or(u64::MAX);
         total = total.saturating_add(count.saturating_mul(factor));
-        rest = &rest[unit..];
+        rest = &rest[unit_end..];
     }
     let span = Duration::from_millis(total);
     if span > DURATION_MAX { Err(DurationError::TooLong(text.into())) } else { Ok(span) }

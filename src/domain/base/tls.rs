@@ -7,7 +7,7 @@
 pub struct TlsErrorContext {
     /// For example `the server`.
     pub name: &'static str,
-    /// Where quorate gets the CAs for this peer.
+    /// Where quorate gets the CAs for this peer. It completes the advice "Add its CA to …".
     pub trust: &'static str,
 }
 

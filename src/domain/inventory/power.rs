@@ -90,7 +90,8 @@ pub struct FenceAgent {
 }
 
 impl Power {
-    /// Names the controller and the machine that it switches. Hosts with the same entry share a machine.
+    /// Names the controller and the machine that it switches. Hosts with the same result share a machine.
+    #[deprecated(note = "RENAME controller_and_machine")]
     pub fn controller_entry(&self) -> String {
         match &self.driver {
             PowerDriver::Redfish(Redfish { url, system: None, .. }) => url.clone(),
@@ -112,7 +113,8 @@ impl Power {
             && matches!(&self.driver, PowerDriver::FenceAgent(agent) if CLOUD_AGENTS.contains(&agent.name()))
     }
 
-    /// Whether the controller is asked for the machine that this provider ID ends with.
+    /// Whether a fence agent's `plug`, `port` or `uuid` is the last part of this provider ID. False for Redfish.
+    #[deprecated(note = "RENAME targets_instance")]
     pub fn names_instance(&self, provider_id: &str) -> bool {
         let PowerDriver::FenceAgent(agent) = &self.driver else { return false };
         let mut named = MACHINE_OPTIONS.iter().filter_map(|name| agent.options.get(*name));

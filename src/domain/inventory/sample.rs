@@ -19,8 +19,8 @@ pub fn cluster<'m>(members: impl IntoIterator<Item = &'m str>) -> Cluster {
 /// Prometheus or Alertmanager.
 pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
     let name = ClusterName::from(name);
-    let here = Host::with_transport(Transport::Local);
-    let hosts = members.iter().map(|member| (member.host.clone(), here.clone()));
+    let local_host = Host::with_transport(Transport::Local);
+    let hosts = members.iter().map(|member| (member.host.clone(), local_host.clone()));
     Cluster {
         matches: Matchers::parse(&format!("{{cluster=\"{name}\"}}"))
             .expect("a matcher of our own making"),

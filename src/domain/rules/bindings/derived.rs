@@ -32,50 +32,50 @@ records! {
     ETCD = fn etcd_fields(etcd: &Readings<'_>, verdict: Option<&str>) {
         /// The voters that are known to be the leader, normally one. Like every member list except `reachable` and
         /// `promotable`, it is unknown while `etcd.voters` is.
-        leaders: List(&Str) => etcd.voters(|m| m.is("leader"));
+        leaders: List(&Str) => etcd.voters_where(|m| m.is("leader"));
         /// The voters that are known to follow the leader that has quorum, including that leader.
-        following: List(&Str) => etcd.voters(|m| m.is("follows"));
+        following: List(&Str) => etcd.voters_where(|m| m.is("follows"));
         /// The voters that are not in `etcd.following`, including those whose state is unknown.
-        not_following: List(&Str) => etcd.voters(|m| !m.is("follows"));
+        not_following: List(&Str) => etcd.voters_where(|m| !m.is("follows"));
         /// The voters that are known to be running.
-        alive: List(&Str) => etcd.voters(|m| m.is("alive"));
+        alive: List(&Str) => etcd.voters_where(|m| m.is("alive"));
         /// The voters that are known to be down or unreachable.
-        down: List(&Str) => etcd.voters(|m| m.is_not("alive"));
+        down: List(&Str) => etcd.voters_where(|m| m.is_not("alive"));
         /// The voters whose data directory is known to hold data.
-        with_data: List(&Str) => etcd.voters(Member::has_data);
+        with_data: List(&Str) => etcd.voters_where(Member::has_data);
         /// The voters that are down, still have their data and are not permanently lost.
-        exited: List(&Str) => etcd.voters(|m| m.is_not("alive") && m.has_data() && !m.has("permanence"));
+        exited: List(&Str) => etcd.voters_where(|m| m.is_not("alive") && m.has_data() && !m.has("permanence"));
         /// The voters that are running but known not to follow the leader. It omits a voter whose data was replaced,
         /// and one that only quorate cannot reach.
-        unresponsive: List(&Str) => etcd.voters(|m| m.is("alive") && m.is_not("follows") && !m.has("replaced"));
+        unresponsive: List(&Str) => etcd.voters_where(|m| m.is("alive") && m.is_not("follows") && !m.has("replaced"));
         /// The voters that are proven or attested to be permanently lost.
-        lost: List(&Str) => etcd.voters(|m| m.has("permanence"));
+        lost: List(&Str) => etcd.voters_where(|m| m.has("permanence"));
         /// The voters whose host is off and may be switched on.
-        powered_off: List(&Str) => etcd.voters(|m| m.awaits_power("off"));
+        powered_off: List(&Str) => etcd.voters_where(|m| m.may_power_on_from("off"));
         /// The voters whose host is on but does not answer, and may be switched on again after a power-off.
-        silent: List(&Str) => etcd.voters(|m| m.awaits_power("on"));
+        silent: List(&Str) => etcd.voters_where(|m| m.may_power_on_from("on"));
         /// The voters that are not in `etcd.lost`, including those whose state is unknown.
-        not_lost: List(&Str) => etcd.voters(|m| !m.has("permanence"));
+        not_lost: List(&Str) => etcd.voters_where(|m| !m.has("permanence"));
         /// The voters whose database file is at least 45% free, with at least 100 MiB to gain.
-        fragmented: List(&Str) => etcd.voters(Member::is_fragmented);
+        fragmented: List(&Str) => etcd.voters_where(Member::is_fragmented);
         /// The voters that are not worth defragmenting: less than 1 MiB or 5% of the file is free, and the file is not
         /// near the quota.
-        unfragmented: List(&Str) => etcd.voters(Member::is_unfragmented);
+        unfragmented: List(&Str) => etcd.voters_where(Member::is_unfragmented);
         /// The voters whose database file is over 80% of the quota.
-        near_quota: List(&Str) => etcd.voters(Member::is_near_quota);
+        near_quota: List(&Str) => etcd.voters_where(Member::is_near_quota);
         /// The voters whose `fsync_ms` is at least 50, or whose `commit_ms` is at least 100.
-        slow_disks: List(&Str) => etcd.voters(Member::has_slow_disk);
+        slow_disks: List(&Str) => etcd.voters_where(Member::has_slow_disk);
         /// The voters whose `fsync_ms` is below 25, and whose `commit_ms` is below 50.
-        fast_disks: List(&Str) => etcd.voters(Member::has_fast_disk);
+        fast_disks: List(&Str) => etcd.voters_where(Member::has_fast_disk);
         /// The inventory members whose host quorate could connect to.
-        reachable: List(&Str) => etcd.inventory(Member::is_reachable);
+        reachable: List(&Str) => etcd.inventory_where(Member::is_reachable);
         /// The inventory members that are learners or are not in the cluster.
-        non_voters: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory(|m| !m.is_voter()));
+        non_voters: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory_where(|m| !m.is_voter()));
         /// The inventory members that are learners and answer on their client port.
-        promotable: List(&Str) => etcd.inventory(|m| m.is("learner") && m.is("serving"));
+        promotable: List(&Str) => etcd.inventory_where(|m| m.is("learner") && m.is("serving"));
         /// The inventory members that could be added now: the member is not a voter or has never started, it is not
         /// already running in the cluster, its host is reachable, and every other voter is running.
-        joinable: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory(Member::is_joinable));
+        joinable: List(&Str) => etcd.voters.is_some().then(|| etcd.inventory_where(Member::is_joinable));
         /// Whether the verdict is `healthy` or `degraded`. False if it is unknown, or `single`.
         operational: Bool => matches!(verdict, Some("healthy" | "degraded"));
     }
@@ -99,16 +99,16 @@ struct Readings<'v> {
 
 impl Readings<'_> {
     fn member<'m>(&'m self, name: &'m str) -> Member<'m> {
-        Member { name, fields: self.members.get(name), cluster: self }
+        Member { name, fields: self.members.get(name), readings: self }
     }
 
     /// The voters that pass `test`, in the order of `etcd.voters`. `None` while the voters are unknown.
-    fn voters<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Option<Value> {
+    fn voters_where<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Option<Value> {
         Some(list(self.voters.as_ref()?.iter().copied().filter(|name| test(&self.member(name)))))
     }
 
     /// The members that have a host in the inventory and pass `test`, in name order.
-    fn inventory<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Value {
+    fn inventory_where<'m>(&'m self, test: fn(&Member<'m>) -> bool) -> Value {
         let members = self.members.keys().map(|name| self.member(name));
         list(members.filter(|member| member.host().is_some() && test(member)).map(|it| it.name))
     }
@@ -118,7 +118,7 @@ impl Readings<'_> {
 struct Member<'v> {
     name: &'v str,
     fields: Option<&'v Value>,
-    cluster: &'v Readings<'v>,
+    readings: &'v Readings<'v>,
 }
 
 impl Member<'_> {
@@ -181,15 +181,16 @@ impl Member<'_> {
     }
 
     fn host_field(&self, field: &str) -> Option<&Value> {
-        self.cluster.hosts?.get(self.host()?)?.get(field)
+        self.readings.hosts?.get(self.host()?)?.get(field)
     }
 
     fn is_reachable(&self) -> bool {
         self.host_field("reachable").and_then(Value::as_bool) == Some(true)
     }
 
-    /// Whether the member and its host do not answer, the host has this power state, and it may be switched on.
-    fn awaits_power(&self, state: &str) -> bool {
+    /// Whether the member is not known to be alive, and its host is not reachable, has this power state and may be
+    /// switched on.
+    fn may_power_on_from(&self, state: &str) -> bool {
         !self.is("alive")
             && !self.is_reachable()
             && self.host_field("power").and_then(Value::as_str) == Some(state)
@@ -197,7 +198,7 @@ impl Member<'_> {
     }
 
     fn is_voter(&self) -> bool {
-        self.cluster.voters.iter().flatten().any(|voter| *voter == self.name)
+        self.readings.voters.iter().flatten().any(|voter| *voter == self.name)
     }
 
     fn is_joinable(&self) -> bool {
@@ -205,11 +206,11 @@ impl Member<'_> {
         // joining and loading a snapshot, so it must not be joined again.
         let is_joining = self.has("started") && self.is("alive");
         // etcd accepts no new member while another voter is down.
-        let mut others = self.cluster.voters.iter().flatten().filter(|voter| **voter != self.name);
+        let mut others = self.readings.voters.iter().flatten().filter(|voter| **voter != self.name);
         self.is_reachable()
             && !is_joining
             && (!self.is_voter() || self.is_not("started"))
-            && others.all(|voter| self.cluster.member(voter).is("alive"))
+            && others.all(|voter| self.readings.member(voter).is("alive"))
     }
 }
 
@@ -226,6 +227,7 @@ pub(crate) fn add_to(variables: &mut BTreeMap<String, Value>) {
 
 /// Returns stored variables, adding the derived fields if they are missing, as in records from before 0.3.0. Derived
 /// fields that were stored are not recomputed, because the stored `hosts` may omit hosts that they depend on.
+#[deprecated(note = "RENAME with_derived_fields")]
 pub(crate) fn completed(stored: &BTreeMap<String, Value>) -> Cow<'_, BTreeMap<String, Value>> {
     let mut variables = Cow::Borrowed(stored);
     if stored.get("etcd").and_then(|etcd| etcd.get("operational")).is_none() {

@@ -59,13 +59,13 @@ records! {
             map(judgement.members.iter().map(|(name, state)| (name.as_str(), member_value(state))));
     }
 
-    CERTIFICATES = fn certificates_value(evidence: &EtcdEvidence, renewals: &BTreeMap<&MemberName, bool>) {
+    CERTIFICATES = fn certificates_value(evidence: &EtcdEvidence, is_due_by_member: &BTreeMap<&MemberName, bool>) {
         /// The members whose client or peer port serves a certificate that has expired or is due for renewal: it
         /// expires within 30 days, or within a tenth of its lifetime if that is shorter. A port that does not answer
         /// keeps its last reading. Without TLS, `etcd.certificates` is absent.
-        due: List(&Str) => members_by_renewal(renewals, true);
+        due: List(&Str) => members_by_renewal(is_due_by_member, true);
         /// The members whose certificates were read and are not due for renewal.
-        current: List(&Str) => members_by_renewal(renewals, false);
+        current: List(&Str) => members_by_renewal(is_due_by_member, false);
         /// Whether a member's certificate, or quorate's own client certificate, has expired.
         expired: Bool => expired_holders(evidence).any(|holder| *holder != CertificateHolder::Other);
         /// Whether quorate's own client certificate has expired.
@@ -163,8 +163,8 @@ records! {
     }
 }
 
-fn members_by_renewal(by_member: &BTreeMap<&MemberName, bool>, is_due: bool) -> Value {
-    list(by_member.iter().filter(|(_, due)| **due == is_due).map(|(name, _)| name.as_str()))
+fn members_by_renewal(is_due_by_member: &BTreeMap<&MemberName, bool>, is_due: bool) -> Value {
+    list(is_due_by_member.iter().filter(|(_, due)| **due == is_due).map(|(name, _)| name.as_str()))
 }
 
 fn expired_holders(evidence: &EtcdEvidence) -> impl Iterator<Item = &CertificateHolder> {

@@ -42,9 +42,9 @@ pub(crate) fn hosts_value(evidence: &EtcdEvidence) -> Value {
 }
 
 /// Adds the results of the host service probes to the variable `hosts`. The etcd probe's `free_bytes` takes precedence.
-pub(crate) fn hosts_with_services(hosts: Option<&Value>, seen: &HostReadings) -> Value {
+pub(crate) fn hosts_with_services(hosts: Option<&Value>, readings: &HostReadings) -> Value {
     let mut all = hosts.and_then(Value::as_map).cloned().unwrap_or_default();
-    for (name, reading) in seen {
+    for (name, reading) in readings {
         let services = reading.value().map(|host| {
             // Omit a service that is starting or stopping and has no process: it is neither up nor down.
             let settled =

@@ -23,7 +23,7 @@ records! {
         annotations: Map(&Str) => map(signal.annotations.iter().flat_map(Labels::iter));
     }
 
-    LEDGER = pub(crate) fn ledger_value(ledger: &Ledger, open_loss: bool, now: Time) {
+    LEDGER = pub(crate) fn ledger_value(ledger: &Ledger, has_open_loss: bool, now: Time) {
         /// The number of repair attempts.
         attempts: Int => ledger.total_attempts();
         /// The number of attempts in the open incident, except cancelled ones.
@@ -33,7 +33,7 @@ records! {
         /// How long the subject has been unhealthy.
         unhealthy_for: Duration => ledger.unhealthy_since.map(|since| now.since(since));
         /// Whether the cluster has an unacknowledged loss record.
-        open_loss: Bool => open_loss;
+        open_loss: Bool => has_open_loss;
     }
 
     ALERT = pub(crate) fn alert_value(labels: &Labels, annotations: &Labels) {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 records! {
-    NODE = fn node_value(state: &NodeState, is_read: bool, has_verdict: bool) {
+    NODE = fn node_value(state: &NodeState, api_answered: bool, has_verdict: bool) {
         /// The verdict on the node.
         verdict: Word(NodeVerdict::VARIANTS) => has_verdict.then(|| state.verdict.label());
         /// Whether the verdict is `ready`.
@@ -37,21 +37,21 @@ records! {
         /// The time since which the node's lease has been renewed at least twice.
         renewed_twice_since: Time => state.renewed_twice_since;
         conditions: Map(&Record(CONDITION)) =>
-            is_read.then(|| map(state.node.conditions.iter().map(|it| (&*it.name, condition_value(it)))));
+            api_answered.then(|| map(state.node.conditions.iter().map(|it| (&*it.name, condition_value(it)))));
         /// The conditions that call for a remedy according to `kubernetes.conditions`, the most serious first.
         problems: List(&Str) => has_verdict.then(|| list(state.problems.iter().map(|it| &it.name)));
         /// The remedy for the first of the node's problems, or `ignore` if it has none.
         remedy: Word(Remedy::VARIANTS) => has_verdict.then(|| state.remedy().label());
         /// Whether the node is cordoned.
-        cordoned: Bool => is_read.then_some(state.node.cordoned);
+        cordoned: Bool => api_answered.then_some(state.node.cordoned);
         /// Whether the node is being deleted.
-        deleting: Bool => is_read.then_some(state.node.deleting);
+        deleting: Bool => api_answered.then_some(state.node.deleting);
         /// Whether the node is a control plane node.
         control_plane: Bool => state.node.control_plane;
         /// The node's zone.
         zone: Str => state.node.zone.as_ref();
         /// A label of the node. Test for one with `"KEY" in nodes[NAME].labels`.
-        labels: Map(&Str) => state.node.labels.as_ref().filter(|_| is_read).map(NodeLabels::to_value);
+        labels: Map(&Str) => state.node.labels.as_ref().filter(|_| api_answered).map(NodeLabels::to_value);
         /// The inventory host that the node runs on.
         host: Str => state.host.as_ref().map(HostName::as_str);
     }
@@ -86,9 +86,9 @@ records! {
 
 /// Builds the variable `nodes`, a map by node name.
 pub(crate) fn nodes_value(judgement: &Nodes) -> Value {
-    let is_read = judgement.read_error.is_none();
+    let api_answered = judgement.read_error.is_none();
     Value::map(judgement.nodes.iter().map(|(name, state)| {
-        (name.as_str(), node_value(state, is_read, state.verdict != NodeVerdict::Unknown))
+        (name.as_str(), node_value(state, api_answered, state.verdict != NodeVerdict::Unknown))
     }))
 }
 
@@ -96,10 +96,10 @@ fn servers_value(judgement: &Servers, nodes: Option<&Nodes>) -> Option<Value> {
     let servers = judgement.servers.iter().filter_map(|server| {
         // An `Unreached` server is ready when probed from its own host, but quorate cannot reach it, as can happen
         // behind a load balancer. Count it as ready, so that it is not restarted or waited for in vain.
-        let is_ready_there = (server.status == ApiServerStatus::Unreached).then_some(true);
+        let is_ready_locally = (server.status == ApiServerStatus::Unreached).then_some(true);
         Some(server_value(
             server.host.as_ref()?,
-            server.status.is_ready().or(is_ready_there),
+            server.status.is_ready().or(is_ready_locally),
             nodes,
         ))
     });

@@ -99,22 +99,22 @@ impl Variables for Bindings {
     }
 }
 
-/// Variables for evaluating a condition without probe results: at most `cluster` and `params` have values. `more` is
-/// set if the evaluation reads any other variable or the time, in which case its result proves nothing.
+/// Variables for evaluating a condition without probe results: at most `cluster` and `params` have values.
 struct StaticBindings<'p> {
     cluster: Option<&'p Value>,
     params: Option<&'p Value>,
-    more: Cell<bool>,
+    /// Whether the evaluation has read any other variable or the time, in which case its result proves nothing.
+    has_read_unbound: Cell<bool>,
 }
 
 impl StaticBindings<'_> {
     fn record_unbound_access(&self) -> Option<Value> {
-        self.more.set(true);
+        self.has_read_unbound.set(true);
         None
     }
 
     fn is_provably_false(&self, when: &Expr) -> bool {
-        when.eval_bool(self) == Ok(false) && !self.more.get()
+        when.eval_bool(self) == Ok(false) && !self.has_read_unbound.get()
     }
 }
 
@@ -133,27 +133,27 @@ impl Variables for StaticBindings<'_> {
     }
 
     fn now(&self) -> i64 {
-        self.more.set(true);
+        self.has_read_unbound.set(true);
         0
     }
 }
 
 /// Whether `cluster` and `params` alone make a condition false, whatever the other variables will be.
 pub fn is_statically_false(cluster: &Value, params: &Value, when: &Expr) -> bool {
-    StaticBindings { cluster: Some(cluster), params: Some(params), more: Cell::new(false) }
+    StaticBindings { cluster: Some(cluster), params: Some(params), has_read_unbound: Cell::new(false) }
         .is_provably_false(when)
 }
 
 /// Whether `cluster` and `params` alone give an expression its value.
 pub(crate) fn is_static(cluster: &Value, params: &Value, expr: &Expr) -> bool {
     let bindings =
-        StaticBindings { cluster: Some(cluster), params: Some(params), more: Cell::new(false) };
-    expr.eval(&bindings).is_ok() && !bindings.more.get()
+        StaticBindings { cluster: Some(cluster), params: Some(params), has_read_unbound: Cell::new(false) };
+    expr.eval(&bindings).is_ok() && !bindings.has_read_unbound.get()
 }
 
 /// Whether a condition is false without reading any variable, like `false && …`.
 pub fn is_always_false(when: &Expr) -> bool {
-    StaticBindings { cluster: None, params: None, more: Cell::new(false) }.is_provably_false(when)
+    StaticBindings { cluster: None, params: None, has_read_unbound: Cell::new(false) }.is_provably_false(when)
 }
 
 #[cfg(test)]

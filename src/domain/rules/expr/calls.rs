@@ -69,11 +69,11 @@ const HOST_METHODS: [HostLookup; 2] = [HostLookup::Node, HostLookup::Member];
 
 /// The names of all functions and methods.
 pub fn callable_names() -> impl Iterator<Item = &'static str> {
-    let of_objects = HOST_METHODS.map(HostLookup::method_name).into_iter();
+    let host_methods = HOST_METHODS.map(HostLookup::method_name).into_iter();
     FUNCTIONS
         .into_iter()
         .chain(METHODS)
-        .chain(of_objects)
+        .chain(host_methods)
         .chain(MathFunction::ALL.map(MathFunction::name))
 }
 
@@ -86,14 +86,14 @@ impl Checker<'_> {
         args: &[Ast],
     ) -> TypedNodeKind {
         let Some(target) = target else { return self.check_function(span, name, args) };
-        if let (Some(fold), [variable, body]) = (LoopKind::from_method_name(name), args) {
-            return self.check_loop(fold, target, variable, body);
+        if let (Some(loop_kind), [variable, body]) = (LoopKind::from_method_name(name), args) {
+            return self.check_loop(loop_kind, target, variable, body);
         }
         if self.is_hosts_variable(target)
-            && let Some(of) = HOST_METHODS.into_iter().find(|of| of.method_name() == name)
+            && let Some(lookup) = HOST_METHODS.into_iter().find(|lookup| lookup.method_name() == name)
             && let [arg] = args
         {
-            return self.check_simple_call(Function::HostOf(of), &[arg], &[Type::Str], Type::Str);
+            return self.check_simple_call(Function::HostOf(lookup), &[arg], &[Type::Str], Type::Str);
         }
         if matches!(&target.kind, AstKind::Name(object) if object == "math")
             && let Some(function) = MathFunction::from_name(name)
@@ -164,7 +164,7 @@ impl Checker<'_> {
         {
             return self.check_string_method(method, target, args, types);
         }
-        let text = &[Type::Str];
+        let string_type = &[Type::Str];
         match (name, args) {
             ("size", []) => self.check_size(target),
             ("matches", [pattern]) => self.check_matches(target, pattern),
@@ -176,22 +176,22 @@ impl Checker<'_> {
                         format!("{ty} is not a list"),
                     ));
                 }
-                let between = match args.first() {
-                    Some(between) => self.expect_type(between, text)?.0,
+                let separator = match args.first() {
+                    Some(separator) => self.expect_type(separator, string_type)?.0,
                     None => {
                         ExprNode { span: span.clone(), kind: ExprNodeKind::Literal(Value::str("")) }
                     }
                 };
-                Some((ExprNodeKind::Call(Function::Join, vec![list, between]), Type::Str))
+                Some((ExprNodeKind::Call(Function::Join, vec![list, separator]), Type::Str))
             }
             ("startsWith", [x]) => {
-                self.check_simple_call(Function::StartsWith, &[target, x], text, Type::Bool)
+                self.check_simple_call(Function::StartsWith, &[target, x], string_type, Type::Bool)
             }
             ("endsWith", [x]) => {
-                self.check_simple_call(Function::EndsWith, &[target, x], text, Type::Bool)
+                self.check_simple_call(Function::EndsWith, &[target, x], string_type, Type::Bool)
             }
             ("contains", [x]) => {
-                self.check_simple_call(Function::Contains, &[target, x], text, Type::Bool)
+                self.check_simple_call(Function::Contains, &[target, x], string_type, Type::Bool)
             }
             ("asInteger" | "asApproximateFloat", [])
             | ("add" | "sub" | "isLessThan" | "isGreaterThan", [_]) => {
@@ -224,30 +224,31 @@ impl Checker<'_> {
         Some((call, method.result_type()))
     }
 
+    /// A call has the form of a function or of a method. `same_form_names` are valid in the form that was used.
     fn report_invalid_call(
         &mut self,
         span: &Range<usize>,
         name: &str,
-        count: usize,
-        known: &[&'static str],
-        otherwise: &[&'static str],
+        arg_count: usize,
+        same_form_names: &[&'static str],
+        other_form_names: &[&'static str],
     ) -> TypedNodeKind {
-        if known.contains(&name) {
-            let message = format!("{name} does not take {}", text::count(count, "argument"));
+        if same_form_names.contains(&name) {
+            let message = format!("{name} does not take {}", text::count(arg_count, "argument"));
             return self.fail(CompileProblem::new(span.clone(), message));
         }
         let problem = CompileProblem::new(span.clone(), format!("no function {name:?}"));
         if let Some(meant) = MathFunction::from_common_name(name) {
             return self.fail(problem.with_help(format!("call it as math.{}(…)", meant.name())));
         }
-        let found = nearest_name(name, known.iter().chain(otherwise).copied());
+        let found = nearest_name(name, same_form_names.iter().chain(other_form_names).copied());
         self.fail(match found {
             Some(found) if found == name && METHODS.contains(&name) => {
                 problem.with_help(format!("call it as value.{name}(…)"))
             }
             Some(found) if found == name => problem.with_help(format!("call it as {name}(…)")),
             Some(found) => problem.with_help(format!("did you mean {found:?}?")),
-            None => problem.with_help(format!("expected one of: {}", known.join(", "))),
+            None => problem.with_help(format!("expected one of: {}", same_form_names.join(", "))),
         })
     }
 
@@ -297,10 +298,10 @@ impl Checker<'_> {
         Some((ExprNodeKind::Literal(Value::Duration(millis)), Type::Duration))
     }
 
-    fn check_size(&mut self, of: &Ast) -> TypedNodeKind {
-        let (node, ty) = self.check(of)?;
+    fn check_size(&mut self, operand: &Ast) -> TypedNodeKind {
+        let (node, ty) = self.check(operand)?;
         if !matches!(ty.widen_enum(), Type::Any | Type::Str | Type::List(_) | Type::Map(_)) {
-            return self.fail(CompileProblem::new(of.span.clone(), format!("{ty} has no size")));
+            return self.fail(CompileProblem::new(operand.span.clone(), format!("{ty} has no size")));
         }
         Some((ExprNodeKind::Call(Function::Size, vec![node]), Type::Int))
     }
@@ -326,8 +327,8 @@ impl Checker<'_> {
 
     fn check_loop(
         &mut self,
-        fold: LoopKind,
-        over: &Ast,
+        loop_kind: LoopKind,
+        collection: &Ast,
         variable: &Ast,
         body: &Ast,
     ) -> TypedNodeKind {
@@ -344,28 +345,28 @@ impl Checker<'_> {
             let message = format!("{name:?} is the name of another variable");
             return self.fail(CompileProblem::new(variable.span.clone(), message));
         }
-        let (over_node, over_ty) = self.check(over)?;
-        let Some(item) = over_ty.loop_item_type() else {
-            let message = format!("{over_ty} is neither a list nor a map");
-            return self.fail(CompileProblem::new(over.span.clone(), message));
+        let (collection_node, collection_ty) = self.check(collection)?;
+        let Some(item) = collection_ty.loop_item_type() else {
+            let message = format!("{collection_ty} is neither a list nor a map");
+            return self.fail(CompileProblem::new(collection.span.clone(), message));
         };
         if self.scope.len() == MAX_LOOPS && !self.is_substituted {
             let message = format!("more than {MAX_LOOPS} nested loops");
             return self.fail(CompileProblem::new(variable.span.clone(), message));
         }
-        let (slot, body) = self.check_loop_body(fold, name, item.clone(), body);
+        let (slot, body) = self.check_loop_body(loop_kind, name, item.clone(), body);
         let (body, body_ty) = body?;
-        let ty = match fold {
+        let ty = match loop_kind {
             LoopKind::All | LoopKind::Exists | LoopKind::ExistsOne => Type::Bool,
             LoopKind::Filter => Type::list(item),
             LoopKind::Map => Type::list(body_ty),
         };
-        Some((ExprNodeKind::Fold(Box::new(Loop { fold, over: over_node, slot, body })), ty))
+        Some((ExprNodeKind::Fold(Box::new(Loop { loop_kind, collection: collection_node, slot, body })), ty))
     }
 
     fn check_loop_body(
         &mut self,
-        fold: LoopKind,
+        loop_kind: LoopKind,
         name: &str,
         item: Type,
         body: &Ast,
@@ -373,7 +374,7 @@ impl Checker<'_> {
         let slot = self.slots;
         self.slots += 1;
         self.scope.push(LoopVariable { name: Arc::from(name), slot, ty: item });
-        let checked = match fold {
+        let checked = match loop_kind {
             LoopKind::Map => self.check(body),
             LoopKind::All | LoopKind::Exists | LoopKind::ExistsOne | LoopKind::Filter => {
                 self.expect_type(body, &[Type::Bool])

@@ -71,7 +71,7 @@ pub(super) struct Checker<'a> {
     /// The variables of the enclosing loops, outermost first.
     pub(super) scope: Vec<LoopVariable>,
     pub(super) slots: usize,
-    /// See [`check_substituted`].
+    /// Whether `let` names have been replaced, so that the parts were already checked. See [`check_substituted`].
     pub(super) is_substituted: bool,
     /// See [`find_untyped_operand`].
     untyped_operand: Option<Range<usize>>,
@@ -99,8 +99,8 @@ impl<'a> Checker<'a> {
         let checked = match &ast.kind {
             AstKind::Literal(value) => Some((ExprNodeKind::Literal(value.clone()), type_of(value))),
             AstKind::Name(name) => self.check_variable(ast, name),
-            AstKind::Select(of, name) => self.check_field_access(ast, of, name),
-            AstKind::Index(of, index) => self.check_index(ast, of, index),
+            AstKind::Select(target, name) => self.check_field_access(ast, target, name),
+            AstKind::Index(target, index) => self.check_index(ast, target, index),
             AstKind::Not(x) => self.check_not(x),
             AstKind::Negate(x) => self.check_negation(x),
             AstKind::And(x, y) => self.check_logical_op(ExprNodeKind::And, x, y),
@@ -152,8 +152,8 @@ impl<'a> Checker<'a> {
     }
 
     fn check_variable(&mut self, ast: &Ast, name: &str) -> TypedNodeKind {
-        if let Some(bound) = self.scope.iter().rfind(|bound| &*bound.name == name) {
-            return Some((ExprNodeKind::Slot(bound.slot, bound.name.clone()), bound.ty.clone()));
+        if let Some(loop_variable) = self.scope.iter().rfind(|loop_variable| &*loop_variable.name == name) {
+            return Some((ExprNodeKind::Slot(loop_variable.slot, loop_variable.name.clone()), loop_variable.ty.clone()));
         }
         if name == "now" {
             return Some((ExprNodeKind::Now, Type::Time));
@@ -165,15 +165,15 @@ impl<'a> Checker<'a> {
             return Some((ExprNodeKind::Root(name.into()), Type::Any));
         }
         let bindings = self.schema.bindings.keys().map(|root| &**root);
-        let bound = self.scope.iter().map(|bound| &*bound.name);
-        let help = suggestion(name, bindings.chain(bound).chain(["now"]));
+        let loop_names = self.scope.iter().map(|loop_variable| &*loop_variable.name);
+        let help = suggestion(name, bindings.chain(loop_names).chain(["now"]));
         self.fail(
             CompileProblem::new(ast.span.clone(), format!("no variable {name:?}")).with_help(help),
         )
     }
 
-    fn check_field_access(&mut self, ast: &Ast, of: &Ast, name: &str) -> TypedNodeKind {
-        let (of, ty) = self.check(of)?;
+    fn check_field_access(&mut self, ast: &Ast, target: &Ast, name: &str) -> TypedNodeKind {
+        let (target, ty) = self.check(target)?;
         let ty = match &ty {
             Type::Any => Type::Any,
             Type::Map(value) => value.as_ref().clone(),
@@ -199,11 +199,11 @@ impl<'a> Checker<'a> {
                     .fail(CompileProblem::new(ast.span.clone(), format!("{ty} has no fields")));
             }
         };
-        Some((extend_path(of, ast.span.clone(), PathSelector::Field(name.into())), ty))
+        Some((extend_path(target, ast.span.clone(), PathSelector::Field(name.into())), ty))
     }
 
-    fn check_index(&mut self, ast: &Ast, of: &Ast, index: &Ast) -> TypedNodeKind {
-        let (of, ty) = self.check(of)?;
+    fn check_index(&mut self, ast: &Ast, target: &Ast, index: &Ast) -> TypedNodeKind {
+        let (target, ty) = self.check(target)?;
         let (index, ty) = match &ty {
             Type::Any => (self.expect_type(index, &[Type::Int, Type::Str])?.0, Type::Any),
             Type::List(item) => (self.expect_type(index, &[Type::Int])?.0, item.as_ref().clone()),
@@ -227,7 +227,7 @@ impl<'a> Checker<'a> {
                 });
             }
         };
-        Some((extend_path(of, ast.span.clone(), PathSelector::Index(index)), ty))
+        Some((extend_path(target, ast.span.clone(), PathSelector::Index(index)), ty))
     }
 
     fn check_ternary(&mut self, ast: &Ast, parts: &[Ast; 3]) -> TypedNodeKind {
@@ -383,15 +383,15 @@ fn with_operand_hint(problem: CompileProblem, op: Op, x: &Type, y: &Type) -> Com
     problem
 }
 
-/// Appends a selection to a path. If `of` is not a path, it becomes the base of a new one.
-fn extend_path(of: ExprNode, span: Range<usize>, by: PathSelector) -> ExprNodeKind {
-    let step = PathStep { span, by };
-    if let ExprNodeKind::Path(base, mut steps) = of.kind {
+/// Appends a selection to a path. If `target` is not a path, it becomes the base of a new one.
+fn extend_path(target: ExprNode, span: Range<usize>, selector: PathSelector) -> ExprNodeKind {
+    let step = PathStep { span, selector };
+    if let ExprNodeKind::Path(base, mut steps) = target.kind {
         steps.reserve_exact(1); // Avoid spare capacity, because thousands of paths stay in memory.
         steps.push(step);
         ExprNodeKind::Path(base, steps)
     } else {
-        ExprNodeKind::Path(Box::new(of), vec![step])
+        ExprNodeKind::Path(Box::new(target), vec![step])
     }
 }
 

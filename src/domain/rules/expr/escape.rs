@@ -17,7 +17,7 @@ pub enum Syntax {
     Argument,
     /// A script, such as that of `sh -c`.
     Shell,
-    /// Like `Argument`, with a value from a reply. In a URL, each value stays within one path segment.
+    /// Like `Argument`, with a value from a step's JSON reply. In a URL, each value stays within one path segment.
     ReplyArgument,
     /// A URL that starts with a value from a reply. That value is refused, because it would choose the server.
     ReplyBaseUrl,
@@ -86,12 +86,12 @@ fn ends_in_quotes(script: &str) -> bool {
     {
         return false;
     }
-    let open = script.chars().fold(None, |open, c| match open {
+    let open_quote = script.chars().fold(None, |open_quote, c| match open_quote {
         None if matches!(c, '"' | '\'') => Some(c),
         Some(quote) if quote == c => None,
-        _ => open,
+        _ => open_quote,
     });
-    open.is_some()
+    open_quote.is_some()
 }
 
 fn escape_url(before: &str, value: &str) -> Result<String, String> {
@@ -152,12 +152,12 @@ fn escape_body(before: &str, value: &str) -> Result<String, String> {
 
 /// Whether a partial JSON object or list ends inside a string, and not after a backslash.
 fn ends_in_json_string(json: &str) -> bool {
-    let (mut is_open, mut is_escaped) = (false, false);
+    let (mut is_in_string, mut is_escaped) = (false, false);
     for c in json.chars() {
-        is_open ^= c == '"' && !is_escaped;
+        is_in_string ^= c == '"' && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
     }
-    json.trim_start().starts_with(['{', '[']) && is_open && !is_escaped
+    json.trim_start().starts_with(['{', '[']) && is_in_string && !is_escaped
 }
 
 fn escape_promql(before: &str, value: &str) -> Result<String, String> {

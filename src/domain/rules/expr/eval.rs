@@ -131,7 +131,7 @@ impl Evaluator<'_, '_> {
                 self.eval_binary(node, *op, &x, &y)
             }
             ExprNodeKind::Has(path) => self.eval_has(path).map(Value::Bool),
-            ExprNodeKind::Fold(fold) => self.eval_loop(fold),
+            ExprNodeKind::Fold(loop_node) => self.eval_loop(loop_node),
             ExprNodeKind::Call(function, args) => {
                 let args = self.eval_all(args)?;
                 self.call_function(node, *function, &args)
@@ -150,7 +150,7 @@ impl Evaluator<'_, '_> {
             Ok(_) => Ok(true),
             Err(EvalError::Unknown { path, .. }) if !self.is_known_later(&path) => Ok(false),
             Err(EvalError::Reply { .. }) => Ok(false),
-            Err(stop) => Err(stop),
+            Err(error) => Err(error),
         }
     }
 
@@ -242,25 +242,26 @@ impl Evaluator<'_, '_> {
             self.eval(base)?
         };
         let mut is_reply = self.reply_reads > earlier_reads;
-        let mut here = &start;
-        for (done, step) in steps.iter().enumerate() {
+        let mut current = &start;
+        for (step_index, step) in steps.iter().enumerate() {
             self.charge_fuel(1)?;
-            let next = match &step.by {
-                PathSelector::Field(_) if is_reply && matches!(here, Value::Null) => None,
+            let next = match &step.selector {
+                PathSelector::Field(_) if is_reply && matches!(current, Value::Null) => None,
                 PathSelector::Field(name) => {
-                    if !is_reply && let Some(why) = selected_reply_error(here, name) {
-                        if !why.is_empty() {
-                            let path = self.format_path(base, &steps[..=done], indexes);
-                            let has_fields = done + 1 < steps.len();
+                    if !is_reply && let Some(reply_error) = selected_reply_error(current, name) {
+                        // An empty error means that the reply was parsed.
+                        if !reply_error.is_empty() {
+                            let path = self.format_path(base, &steps[..=step_index], indexes);
+                            let selects_field = step_index + 1 < steps.len();
                             return Err(EvalError::unusable_reply(
-                                &path, why, &step.span, has_fields,
+                                &path, reply_error, &step.span, selects_field,
                             ));
                         }
                         is_reply = true;
                         self.reply_reads += 1;
                     }
-                    let Value::Map(entries) = here else {
-                        let message = format!("{} has no fields", here.type_name());
+                    let Value::Map(entries) = current else {
+                        let message = format!("{} has no fields", current.type_name());
                         return Err(EvalError::error(&step.span, message));
                     };
                     entries.get(name)
@@ -268,23 +269,23 @@ impl Evaluator<'_, '_> {
                 PathSelector::Index(index) => {
                     let index = self.eval(index)?;
                     self.charge_fuel_for_text(index.as_str().map_or(0, str::len))?;
-                    let found = element_at(here, &index, step)?;
+                    let found = element_at(current, &index, step)?;
                     indexes.push(index);
                     found
                 }
             };
             let Some(next) = next else {
-                self.trace_reading(base, &steps[..=done], indexes, None);
-                let path = self.format_path(base, &steps[..=done], indexes);
+                self.trace_reading(base, &steps[..=step_index], indexes, None);
+                let path = self.format_path(base, &steps[..=step_index], indexes);
                 if is_reply {
                     return Err(EvalError::missing_from_reply(&path, &step.span));
                 }
                 return Err(EvalError::Unknown { path, span: step.span.clone() });
             };
-            here = next;
+            current = next;
         }
-        self.trace_reading(base, steps, indexes, Some(here));
-        Ok(here.clone())
+        self.trace_reading(base, steps, indexes, Some(current));
+        Ok(current.clone())
     }
 
     /// Formats a path for messages, with the values of its indexes filled in.
@@ -293,7 +294,7 @@ impl Evaluator<'_, '_> {
             String::from(&**name)
         } else if let ExprNodeKind::Slot(slot, name) = &base.kind {
             match &self.slots[*slot].origin {
-                Some((list, place)) => format!("{list}.{place}"),
+                Some((list, position)) => format!("{list}.{position}"),
                 None => String::from(&**name),
             }
         } else {
@@ -302,7 +303,7 @@ impl Evaluator<'_, '_> {
         let mut indexes = indexes.iter();
         for step in steps {
             path.push('.');
-            match &step.by {
+            match &step.selector {
                 PathSelector::Field(name) => path.push_str(name),
                 PathSelector::Index(_) => {
                     let index = indexes.next().and_then(Value::to_text);
@@ -314,57 +315,57 @@ impl Evaluator<'_, '_> {
     }
 
     /// Evaluates the collection that a loop iterates over, and its path if it has one.
-    fn eval_loop_items(&mut self, over: &ExprNode) -> Result<LoopItems, EvalError> {
+    fn eval_loop_items(&mut self, collection: &ExprNode) -> Result<LoopItems, EvalError> {
         let mut indexes = vec![];
-        let (value, path) = if let ExprNodeKind::Path(base, steps) = &over.kind {
+        let (value, path) = if let ExprNodeKind::Path(base, steps) = &collection.kind {
             let value = self.eval_path(base, steps, &mut indexes)?;
             (value, Some(self.format_path(base, steps, &indexes)))
         } else {
-            let is_named = matches!(over.kind, ExprNodeKind::Root(_) | ExprNodeKind::Slot(..));
-            (self.eval(over)?, is_named.then(|| self.format_path(over, &[], &[])))
+            let is_named = matches!(collection.kind, ExprNodeKind::Root(_) | ExprNodeKind::Slot(..));
+            (self.eval(collection)?, is_named.then(|| self.format_path(collection, &[], &[])))
         };
         if let Value::List(items) = &value {
             return Ok((items.clone(), path.map(Arc::from)));
         }
         let Value::Map(entries) = &value else {
             let message = format!("{} is neither a list nor a map", value.type_name());
-            return Err(EvalError::error(&over.span, message));
+            return Err(EvalError::error(&collection.span, message));
         };
         self.charge_fuel(entries.len())?;
         let keys = entries.keys().map(|key| Value::Str(key.clone()));
         Ok((Arc::new(keys.collect()), None))
     }
 
-    fn eval_loop(&mut self, looped: &Loop) -> Result<Value, EvalError> {
+    fn eval_loop(&mut self, loop_node: &Loop) -> Result<Value, EvalError> {
         let earlier_reads = self.reply_reads;
-        let (items, path) = self.eval_loop_items(&looped.over)?;
+        let (items, path) = self.eval_loop_items(&loop_node.collection)?;
         let is_reply = self.reply_reads > earlier_reads;
         let mut kept = vec![];
         let mut count = 0_usize;
-        let mut verdict = Ok(looped.fold == LoopKind::All);
-        for (place, item) in items.iter().enumerate() {
-            let origin = path.clone().map(|path| (path, place));
-            self.slots[looped.slot] = LoopSlot { value: item.clone(), origin, is_reply };
-            match looped.fold {
+        let mut combined = Ok(loop_node.loop_kind == LoopKind::All);
+        for (position, item) in items.iter().enumerate() {
+            let origin = path.clone().map(|path| (path, position));
+            self.slots[loop_node.slot] = LoopSlot { value: item.clone(), origin, is_reply };
+            match loop_node.loop_kind {
                 LoopKind::All | LoopKind::Exists => {
-                    let decisive = looped.fold == LoopKind::Exists;
-                    let truth = self.eval_bool(&looped.body);
-                    if truth == Ok(decisive) || truth == Err(EvalError::Spent) {
-                        return truth.map(Value::Bool);
+                    let decisive = loop_node.loop_kind == LoopKind::Exists;
+                    let body_result = self.eval_bool(&loop_node.body);
+                    if body_result == Ok(decisive) || body_result == Err(EvalError::Spent) {
+                        return body_result.map(Value::Bool);
                     }
-                    verdict = more_severe_result(verdict, truth);
+                    combined = more_severe_result(combined, body_result);
                 }
-                LoopKind::ExistsOne => count += usize::from(self.eval_bool(&looped.body)?),
+                LoopKind::ExistsOne => count += usize::from(self.eval_bool(&loop_node.body)?),
                 LoopKind::Filter => {
-                    if self.eval_bool(&looped.body)? {
+                    if self.eval_bool(&loop_node.body)? {
                         kept.push(item.clone());
                     }
                 }
-                LoopKind::Map => kept.push(self.eval(&looped.body)?),
+                LoopKind::Map => kept.push(self.eval(&loop_node.body)?),
             }
         }
-        match looped.fold {
-            LoopKind::All | LoopKind::Exists => verdict.map(Value::Bool),
+        match loop_node.loop_kind {
+            LoopKind::All | LoopKind::Exists => combined.map(Value::Bool),
             LoopKind::ExistsOne => Ok(Value::Bool(count == 1)),
             LoopKind::Filter | LoopKind::Map => Ok(Value::list(kept)),
         }
@@ -377,17 +378,17 @@ fn unknown_reading_error(node: &ExprNode, path: &str) -> EvalError {
 
 /// The item at an index or key; `None` is an absent reading.
 fn element_at<'v>(
-    of: &'v Value,
+    collection: &'v Value,
     index: &Value,
     step: &PathStep,
 ) -> Result<Option<&'v Value>, EvalError> {
-    match (of, index) {
+    match (collection, index) {
         (Value::Map(entries), Value::Str(key)) => Ok(entries.get(key)),
-        (Value::List(items), Value::Int(place)) => {
-            Ok(usize::try_from(*place).ok().and_then(|place| items.get(place)))
+        (Value::List(items), Value::Int(position)) => {
+            Ok(usize::try_from(*position).ok().and_then(|position| items.get(position)))
         }
         _ => {
-            let message = format!("{} cannot be indexed by {}", of.type_name(), index.type_name());
+            let message = format!("{} cannot be indexed by {}", collection.type_name(), index.type_name());
             Err(EvalError::error(&step.span, message))
         }
     }
@@ -395,7 +396,7 @@ fn element_at<'v>(
 
 /// Combines two operands when neither decides the result. The more severe failure wins.
 fn more_severe_result(a: BoolResult, b: BoolResult) -> BoolResult {
-    let rank = |truth: &BoolResult| match truth {
+    let rank = |result: &BoolResult| match result {
         Ok(_) => 0,
         Err(EvalError::Error { .. } | EvalError::Reply { .. }) => 1,
         Err(EvalError::Unknown { .. }) => 2,

@@ -196,6 +196,7 @@ struct CompiledExpr {
     source: Box<str>,
     ty: Type,
     root: tree::ExprNode,
+    /// The number of slots needed for loop variables.
     slots: usize,
 }
 
@@ -227,8 +228,8 @@ impl Expr {
         Err(vec![CompileProblem::new(0..source.len(), message)])
     }
 
-    /// The part of the source that has no static type, such as an object's field, and is used in arithmetic with a
-    /// double. `schema` is the one that the expression was compiled with.
+    /// The part of the source that has no static type, such as a Kubernetes object's field, and is used in arithmetic
+    /// with a double. `schema` is the one that the expression was compiled with.
     pub(crate) fn untyped_operand_of_double(&self, schema: &Schema) -> Option<&str> {
         let span = check::find_untyped_operand(&parse::parse(self.source()).ok()?, schema)?;
         self.source().get(span)
@@ -259,10 +260,10 @@ impl Expr {
         })
     }
 
-    /// Evaluates the expression and records the readings that it uses. `is_hole` is called with the path of each value
-    /// that is absent, and returns whether that value will be known later, as a step's output will.
-    pub fn trace(&self, bindings: &dyn Variables, is_hole: &dyn Fn(&str) -> bool) -> Trace {
-        let (mut tracer, mut fuel) = (trace::Tracer::new(is_hole), FUEL);
+    /// Evaluates the expression and records the readings that it uses. `is_known_later` is called with the path of each
+    /// absent value, and returns whether that value will be known later, as a step's output will.
+    pub fn trace(&self, bindings: &dyn Variables, is_known_later: &dyn Fn(&str) -> bool) -> Trace {
+        let (mut tracer, mut fuel) = (trace::Tracer::new(is_known_later), FUEL);
         let value = eval::eval(&self.0, bindings, &mut fuel, Some(&mut tracer));
         tracer.finish(value)
     }

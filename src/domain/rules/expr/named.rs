@@ -46,21 +46,21 @@ pub fn named_in_template(source: &str) -> Vec<NameReference> {
 }
 
 fn collect_names(ast: &Ast, found: &mut Vec<NameReference>) {
-    let mut note = |kind: Option<NameKind>, name: Option<&str>| {
+    let mut record_name = |kind: Option<NameKind>, name: Option<&str>| {
         found.extend(kind.zip(name).map(|(kind, name)| (kind, name.to_owned(), ast.span.clone())));
     };
     let children: Vec<&Ast> = match &ast.kind {
         AstKind::Literal(_) | AstKind::Name(_) => Vec::new(),
         AstKind::Select(of, name) => {
-            note(index_name_kind(of), Some(name));
+            record_name(index_name_kind(of), Some(name));
             vec![of]
         }
         AstKind::Index(of, index) => {
-            note(index_name_kind(of), string_literal(index));
+            record_name(index_name_kind(of), string_literal(index));
             vec![of, index]
         }
         AstKind::Call { target, name, args } => {
-            note(
+            record_name(
                 (name == HostLookup::Member.method_name()).then_some(NameKind::Member),
                 args.first().and_then(string_literal),
             );

@@ -76,9 +76,9 @@ pub(in crate::rules) fn add_json_fields(output: &mut Value, source: &str) {
     }
 }
 
-/// If `field` selects the reply in the step output `of`, returns why the reply cannot be used, or an empty string.
-pub(super) fn selected_reply_error<'v>(of: &'v Value, field: &str) -> Option<&'v str> {
-    if field == JSON_FIELD { of.get(JSON_ERROR_FIELD)?.as_str() } else { None }
+/// If `field` selects the reply in a step's `output`, returns why the reply cannot be used, or `""` if it can.
+pub(super) fn selected_reply_error<'v>(output: &'v Value, field: &str) -> Option<&'v str> {
+    if field == JSON_FIELD { output.get(JSON_ERROR_FIELD)?.as_str() } else { None }
 }
 
 /// The names in an expression, split at their dots. A selection that follows a bracket starts with an empty name, so
@@ -103,7 +103,7 @@ pub(in crate::rules) fn dotted_names(expression: &str) -> Vec<Vec<&str>> {
     found
 }
 
-/// Whether an expression selects the reply of a step: through `steps`, `self` or a registered name.
+/// Whether an expression selects the reply of a step: through `steps`, `self` or a variable that `register` defines.
 pub(in crate::rules) fn reads_reply(expression: &str) -> bool {
     dotted_names(expression).iter().any(|names| match names.as_slice() {
         ["steps", _, fields @ ..] | ["self", fields @ ..] => fields.contains(&JSON_FIELD),
@@ -121,15 +121,16 @@ impl EvalError {
         Self::Reply { message, span: span.clone() }
     }
 
-    /// The error for selecting a reply that could not be parsed. `has(output.json)` is then false. With `has_fields`,
-    /// even `has(output.json.error)` fails, so that an error page does not pass for a reply without that field.
+    /// The error for selecting a reply that could not be parsed. `has(output.json)` is then false. If the path
+    /// selects a field of the reply, even `has(output.json.error)` fails, so that an error page does not pass for a
+    /// reply without that field.
     pub(super) fn unusable_reply(
         path: &str,
         why: &str,
         span: &Range<usize>,
-        has_fields: bool,
+        selects_field: bool,
     ) -> Self {
-        if has_fields {
+        if selects_field {
             return Self::error(span, why);
         }
         Self::Reply { message: format!("`{path}` has no value: {why}"), span: span.clone() }

@@ -76,7 +76,9 @@ impl Expr {
     /// Whether a loop such as `map` has a variable of this name, and uses it.
     pub(super) fn has_loop_variable(&self, name: &str) -> bool {
         let nodes = flatten(&self.0.root);
-        nodes.iter().any(|node| matches!(&node.2, FlatNodeKind::Slot(_, own) if &**own == name))
+        nodes.iter().any(
+            |FlatNode(_, _, kind)| matches!(kind, FlatNodeKind::Slot(_, used) if &**used == name),
+        )
     }
 }
 
@@ -89,11 +91,11 @@ fn push_flattened(node: &ExprNode, out: &mut Vec<FlatNode>) -> usize {
         ExprNodeKind::Path(base, steps) => {
             let base = push_flattened(base, out);
             let steps = steps.iter().map(|step| {
-                let by = match &step.by {
+                let selector = match &step.selector {
                     PathSelector::Field(name) => FlatSelector::Field(name.clone()),
                     PathSelector::Index(index) => FlatSelector::Index(push_flattened(index, out)),
                 };
-                FlatPathStep(step.span.start, step.span.end, by)
+                FlatPathStep(step.span.start, step.span.end, selector)
             });
             let steps = steps.collect();
             FlatNodeKind::Path(base, steps)
@@ -116,9 +118,9 @@ fn push_flattened(node: &ExprNode, out: &mut Vec<FlatNode>) -> usize {
             FlatNodeKind::Binary(*op, push_flattened(x, out), push_flattened(y, out))
         }
         ExprNodeKind::Has(x) => FlatNodeKind::Has(push_flattened(x, out)),
-        ExprNodeKind::Fold(looped) => {
-            let over = push_flattened(&looped.over, out);
-            FlatNodeKind::Fold(looped.fold, over, looped.slot, push_flattened(&looped.body, out))
+        ExprNodeKind::Fold(loop_node) => {
+            let collection = push_flattened(&loop_node.collection, out);
+            FlatNodeKind::Fold(loop_node.loop_kind, collection, loop_node.slot, push_flattened(&loop_node.body, out))
         }
         ExprNodeKind::Call(function, args) => {
             FlatNodeKind::Call(*function, args.iter().map(|arg| push_flattened(arg, out)).collect())
@@ -221,11 +223,11 @@ impl ExprTreeBuilder<'_> {
                 ExprNodeKind::Binary(op, self.take_boxed(x)?, self.take_boxed(y)?)
             }
             FlatNodeKind::Has(x) => ExprNodeKind::Has(self.take_boxed(x)?),
-            FlatNodeKind::Fold(fold, over, slot, body) => {
-                let (over, body) = (self.take_node(over)?, self.take_node(body)?);
+            FlatNodeKind::Fold(loop_kind, collection, slot, body) => {
+                let (collection, body) = (self.take_node(collection)?, self.take_node(body)?);
                 ExprNodeKind::Fold(Box::new(Loop {
-                    fold,
-                    over,
+                    loop_kind,
+                    collection,
                     slot: self.checked_slot(slot)?,
                     body,
                 }))
@@ -248,13 +250,13 @@ impl ExprTreeBuilder<'_> {
 
     fn build_path_step(
         &mut self,
-        FlatPathStep(from, to, by): FlatPathStep,
+        FlatPathStep(from, to, selector): FlatPathStep,
     ) -> UnflattenResult<PathStep> {
-        let by = match by {
+        let selector = match selector {
             FlatSelector::Field(name) => PathSelector::Field(name),
             FlatSelector::Index(index) => PathSelector::Index(self.take_node(index)?),
         };
-        Ok(PathStep { span: self.checked_span(from, to)?, by })
+        Ok(PathStep { span: self.checked_span(from, to)?, selector })
     }
 }
 

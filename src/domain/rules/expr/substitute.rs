@@ -31,23 +31,23 @@ struct Definition {
 }
 
 impl Definition {
-    /// The range of `source` that the use of a name at `name` covers, and the text that replaces it.
+    /// The range of `source` that the name at `name_span` covers, and the text that replaces it.
     fn replacement(
         &self,
         source: &str,
-        name: Range<usize>,
+        name_span: Range<usize>,
     ) -> Result<(Range<usize>, String), String> {
         let Some(parameter) = &self.parameter else {
-            return Ok((name, as_operand(self.expr.source())));
+            return Ok((name_span, as_operand(self.expr.source())));
         };
-        let own = &source[name.clone()];
-        let index = index_after(source, name.end)
-            .ok_or_else(|| format!("`{own}` needs an index, as in `{own}[{parameter}]`"))?;
+        let name = &source[name_span.clone()];
+        let index = index_after(source, name_span.end)
+            .ok_or_else(|| format!("`{name}` needs an index, as in `{name}[{parameter}]`"))?;
         let argument = &source[index.clone()];
         let names = dotted_names(argument);
         let mut roots = names.iter().filter_map(|path| path.first());
         if let Some(hidden) = roots.find(|root| self.expr.has_loop_variable(root)) {
-            return Err(format!("`{own}` has a loop variable named `{hidden}` too; rename one"));
+            return Err(format!("`{name}` has a loop variable named `{hidden}` too; rename one"));
         }
         let mut uses = self.expr.variable_uses();
         uses.retain(|(used, _)| used == parameter);
@@ -59,7 +59,7 @@ impl Definition {
                 break; // The parser refuses it.
             }
         }
-        Ok((name.start..index.end + 1, as_operand(&text)))
+        Ok((name_span.start..index.end + 1, as_operand(&text)))
     }
 }
 
@@ -95,8 +95,8 @@ impl Substitutions {
     }
 
     /// Replaces the names in an expression that was checked with their types. Adds the length of the result to
-    /// `spent`, which counts towards [`SUBSTITUTED_BYTES_MAX`].
-    pub(crate) fn apply(&self, expr: &Expr, spent: &mut usize) -> Result<Expr, CompileProblem> {
+    /// `substituted_bytes`, which counts towards [`SUBSTITUTED_BYTES_MAX`].
+    pub(crate) fn apply(&self, expr: &Expr, substituted_bytes: &mut usize) -> Result<Expr, CompileProblem> {
         let uses = expr.variable_uses().into_iter();
         let mut uses: Vec<_> =
             uses.filter_map(|(name, span)| Some((span, self.0.get(&name)?))).collect();
@@ -108,7 +108,7 @@ impl Substitutions {
             let message = "a loop variable named `alert` would hide the alert from a `let` name";
             return Err(CompileProblem::new(whole, message).with_help("rename the loop variable"));
         }
-        if *spent > SUBSTITUTED_BYTES_MAX {
+        if *substituted_bytes > SUBSTITUTED_BYTES_MAX {
             let message =
                 "with their `let` names replaced, this file's expressions have more than 1 MiB";
             return Err(CompileProblem::new(whole, message).with_help("split the file"));
@@ -125,7 +125,7 @@ impl Substitutions {
                 break; // The parser refuses it.
             }
         }
-        *spent += source.len();
+        *substituted_bytes += source.len();
         let checked = parse(&source).and_then(|ast| check::check_substituted(&ast));
         let checked = checked.map_err(|problem| {
             let message = format!("with its `let` names replaced, {}", problem.message);
@@ -140,22 +140,22 @@ impl Substitutions {
     pub(crate) fn apply_to_template(
         &self,
         template: &Template,
-        spent: &mut usize,
+        substituted_bytes: &mut usize,
     ) -> Result<Template, CompileProblem> {
-        let (mut source, mut copied, mut pieces) = (String::new(), 0, Vec::new());
+        let (mut source, mut copied_until, mut pieces) = (String::new(), 0, Vec::new());
         for piece in template.pieces() {
             let TemplatePiece::Expr(at, written) = piece else {
                 pieces.push(piece.clone());
                 continue;
             };
-            let expr = self.apply(written, spent)?;
-            source.push_str(&template.source()[copied..*at]);
+            let expr = self.apply(written, substituted_bytes)?;
+            source.push_str(&template.source()[copied_until..*at]);
             let start = source.len();
             source.push_str(expr.source());
-            copied = at + written.source().len();
+            copied_until = at + written.source().len();
             pieces.push(TemplatePiece::Expr(start, expr));
         }
-        source.push_str(&template.source()[copied..]);
+        source.push_str(&template.source()[copied_until..]);
         Ok(Template::from_pieces(source.into(), pieces))
     }
 }
@@ -170,7 +170,7 @@ fn as_operand(source: &str) -> String {
         end = span.end;
     }
     let text = source[..end].trim_start();
-    let is_tight = parse(text).is_ok_and(|ast| {
+    let binds_tightly = parse(text).is_ok_and(|ast| {
         matches!(
             ast.kind,
             AstKind::Name(_)
@@ -180,5 +180,5 @@ fn as_operand(source: &str) -> String {
                 | AstKind::List(_)
         )
     });
-    if is_tight { text.to_owned() } else { format!("({text})") }
+    if binds_tightly { text.to_owned() } else { format!("({text})") }
 }

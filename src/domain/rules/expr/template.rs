@@ -46,14 +46,14 @@ impl Template {
     /// Splits and checks a string. Fails with at least one problem.
     pub fn compile(source: &str, schema: &Schema) -> Result<Self, Vec<CompileProblem>> {
         let parts = split_segments(source).map_err(|problem| vec![problem])?;
-        let is_whole = parts.len() == 1;
+        let is_single_segment = parts.len() == 1;
         let mut pieces = vec![];
         let mut problems = vec![];
         for part in parts {
             match part {
                 TemplateSegment::Text(text) => pieces.push(TemplatePiece::Text(text)),
                 TemplateSegment::Expr(span) => match Expr::compile(&source[span.clone()], schema) {
-                    Ok(expr) if is_whole || *expr.ty() != Type::Null => {
+                    Ok(expr) if is_single_segment || *expr.ty() != Type::Null => {
                         pieces.push(TemplatePiece::Expr(span.start, expr));
                     }
                     Ok(expr) => {
@@ -238,7 +238,7 @@ fn eval_at_offset(
     bindings: &dyn Variables,
     fuel: &mut u64,
 ) -> Result<Value, EvalError> {
-    expr.eval_with_fuel(bindings, fuel).map_err(|stop| stop.shifted(at))
+    expr.eval_with_fuel(bindings, fuel).map_err(|error| error.shifted(at))
 }
 
 /// A segment of a template's source.
@@ -287,13 +287,13 @@ pub(super) fn split_segments(source: &str) -> Result<Vec<TemplateSegment>, Compi
 /// The offset of the `}` that closes the `${` at byte `dollar`.
 fn find_closing_brace(source: &str, dollar: usize) -> Result<usize, CompileProblem> {
     let mut lexer = Lexer::new(source, dollar + 2);
-    let mut open = 0_usize;
+    let mut depth = 0_usize;
     loop {
         let (token, span) = lexer.next_token()?;
         match token {
-            ExprToken::Sign("{") => open += 1,
-            ExprToken::Sign("}") if open == 0 => return Ok(span.start),
-            ExprToken::Sign("}") => open -= 1,
+            ExprToken::Sign("{") => depth += 1,
+            ExprToken::Sign("}") if depth == 0 => return Ok(span.start),
+            ExprToken::Sign("}") => depth -= 1,
             ExprToken::End => {
                 let problem = CompileProblem::new(dollar..source.len(), "${ is not closed");
                 return Err(problem.with_help("write $${ for a literal ${"));

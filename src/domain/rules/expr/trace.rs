@@ -18,6 +18,7 @@ pub struct Trace {
     /// The path and value of each reading, in order of first use. `None` means absent.
     pub readings: Vec<(String, Option<Value>)>,
     /// Whether `readings` was truncated.
+    #[deprecated(note = "RENAME is_truncated")]
     pub is_cut: bool,
     /// The accessed paths whose values will only be known later.
     pub holes: BTreeSet<String>,
@@ -26,15 +27,15 @@ pub struct Trace {
 }
 
 pub(super) struct Tracer<'t> {
-    is_hole: &'t dyn Fn(&str) -> bool,
+    is_known_later: &'t dyn Fn(&str) -> bool,
     trace: Trace,
 }
 
 impl<'t> Tracer<'t> {
-    pub(super) fn new(is_hole: &'t dyn Fn(&str) -> bool) -> Self {
+    pub(super) fn new(is_known_later: &'t dyn Fn(&str) -> bool) -> Self {
         let (readings, holes, roots) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let trace = Trace { value: Ok(Value::Null), readings, is_cut: false, holes, roots };
-        Self { is_hole, trace }
+        Self { is_known_later, trace }
     }
 
     /// Completes the trace, without the readings that are too large to display.
@@ -49,7 +50,7 @@ impl<'t> Tracer<'t> {
     }
 
     pub(super) fn is_known_later(&self, path: &str) -> bool {
-        (self.is_hole)(path)
+        (self.is_known_later)(path)
     }
 
     pub(super) fn record(&mut self, path: String, found: Option<&Value>) {

@@ -19,6 +19,7 @@ pub(super) struct ExprNode {
 pub(super) enum ExprNodeKind {
     Literal(Value),
     Now,
+    /// A top-level variable, such as `etcd`.
     Root(Arc<str>),
     /// A loop variable: its slot index, and its name for messages.
     Slot(usize, Arc<str>),
@@ -32,6 +33,7 @@ pub(super) enum ExprNodeKind {
     Choose(Box<[ExprNode; 3]>),
     Binary(Op, Box<ExprNode>, Box<ExprNode>),
     Has(Box<ExprNode>),
+    /// A loop, such as `all` or `map`.
     Fold(Box<Loop>),
     Call(Function, Vec<ExprNode>),
     Matches(Box<ExprNode>, ExprRegex),
@@ -81,7 +83,7 @@ impl PartialEq for ExprRegex {
 pub(super) struct PathStep {
     /// The source from the path's beginning to the end of this selection.
     pub(super) span: Range<usize>,
-    pub(super) by: PathSelector,
+    pub(super) selector: PathSelector,
 }
 
 /// The selector of a path step: a field name or an index expression.
@@ -94,8 +96,8 @@ pub(super) enum PathSelector {
 /// A loop over the items of a list or the keys of a map.
 #[derive(Debug, PartialEq)]
 pub(super) struct Loop {
-    pub(super) fold: LoopKind,
-    pub(super) over: ExprNode,
+    pub(super) loop_kind: LoopKind,
+    pub(super) collection: ExprNode,
     /// The index of the slot that holds the loop variable.
     pub(super) slot: usize,
     pub(super) body: ExprNode,

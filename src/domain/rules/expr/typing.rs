@@ -90,10 +90,10 @@ fn is_orderable(x: &Type, y: &Type) -> bool {
 fn arithmetic_result_type(op: Op, x: &Type, y: &Type) -> Option<Type> {
     match (op, x, y) {
         (_, Type::Any, other) | (_, other, Type::Any) => {
-            let calculates = is_number(other)
+            let supports_op = is_number(other)
                 || matches!(other, Type::Any | Type::Duration | Type::Time)
                 || op == Op::Add && matches!(other, Type::Str | Type::List(_));
-            calculates.then_some(Type::Any)
+            supports_op.then_some(Type::Any)
         }
         (Op::Add, Type::List(_), Type::List(_)) => common_type(x, y),
         (Op::Add, Type::Str, Type::Str) => Some(Type::Str),

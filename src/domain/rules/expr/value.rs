@@ -165,8 +165,8 @@ impl Value {
     }
 
     fn fits_size_budget(&self, left: &mut usize) -> bool {
-        let own = if let Self::Str(text) = self { text.len() } else { 1 };
-        let Some(rest) = left.checked_sub(own) else { return false };
+        let own_size = if let Self::Str(text) = self { text.len() } else { 1 };
+        let Some(rest) = left.checked_sub(own_size) else { return false };
         *left = rest;
         if let Self::List(items) = self {
             return items.iter().all(|item| item.fits_size_budget(left));

@@ -37,7 +37,7 @@ pub fn documents_with_scaled_limits(text: &str, scale: usize) -> (Vec<Document>,
     }
     let mut builder = YamlTreeBuilder { text, scale, ..YamlTreeBuilder::default() };
     for event in Parser::new_from_str(text) {
-        let done = match event {
+        let may_continue = match event {
             Ok((event, span)) => builder.handle_event(event, &span),
             Err(error) => {
                 let at = error.marker().byte_offset().unwrap_or(0).min(text.len());
@@ -45,7 +45,7 @@ pub fn documents_with_scaled_limits(text: &str, scale: usize) -> (Vec<Document>,
                 false
             }
         };
-        if !done {
+        if !may_continue {
             break;
         }
     }
@@ -57,14 +57,15 @@ struct YamlTreeBuilder<'t> {
     text: &'t str,
     documents: Vec<Document>,
     problems: Vec<YamlProblem>,
-    open: Vec<OpenCollection>,
+    open_collections: Vec<OpenCollection>,
     root: Option<Node>,
     document_start: usize,
+    /// The multiplier of the size limits.
     scale: usize,
     /// The number of values so far. An alias counts as all the values that it expands to.
-    events: usize,
+    value_count: usize,
     /// Bytes of text that aliases have copied.
-    copied: usize,
+    alias_bytes: usize,
     /// The anchor of each open list or map; 0 for none.
     open_anchors: Vec<usize>,
     anchors: BTreeMap<usize, Node>,
@@ -131,21 +132,21 @@ impl YamlTreeBuilder<'_> {
         if let Some(tag) = span.tag_span().and_then(|tag| tag.byte_range()) {
             self.report_tag(tag);
         }
-        let mut depth = 0;
+        let mut alias_depth = 0;
         match event {
             Event::Scalar { value, style, anchor_id: anchor, .. } => {
                 let node = self.scalar_node(&value, style, range.clone());
                 self.record_anchor(anchor, &node);
                 self.attach_node(node);
             }
-            Event::Alias { anchor_id, .. } => depth = self.expand_alias(anchor_id, range.clone()),
+            Event::Alias { anchor_id, .. } => alias_depth = self.expand_alias(anchor_id, range.clone()),
             Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);
-                self.open.push(OpenCollection::Seq(range.start, Vec::new()));
+                self.open_collections.push(OpenCollection::Seq(range.start, Vec::new()));
             }
             Event::MappingStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);
-                self.open.push(OpenCollection::Map {
+                self.open_collections.push(OpenCollection::Map {
                     start: range.start,
                     pairs: Vec::new(),
                     next: NextMapNode::Key,
@@ -165,14 +166,14 @@ impl YamlTreeBuilder<'_> {
             // Stream markers and comments are ignored.
             _ => {}
         }
-        self.events += 1;
-        let (values, bytes) = (NODES_MAX * self.scale, FILE_BYTES_MAX * self.scale);
-        let message = if self.open.len() + depth > DEPTH_MAX {
+        self.value_count += 1;
+        let (values_max, bytes_max) = (NODES_MAX * self.scale, FILE_BYTES_MAX * self.scale);
+        let message = if self.open_collections.len() + alias_depth > DEPTH_MAX {
             format!("nested deeper than {DEPTH_MAX} levels")
-        } else if self.events > values {
-            format!("the file has more than {values} values")
-        } else if self.copied > bytes {
-            format!("aliases expand to more than {bytes} bytes")
+        } else if self.value_count > values_max {
+            format!("the file has more than {values_max} values")
+        } else if self.alias_bytes > bytes_max {
+            format!("aliases expand to more than {bytes_max} bytes")
         } else {
             return true;
         };
@@ -197,8 +198,8 @@ impl YamlTreeBuilder<'_> {
             return 0;
         };
         let size = NodeSize::of(&node);
-        self.events += size.values;
-        self.copied += size.bytes;
+        self.value_count += size.values;
+        self.alias_bytes += size.bytes;
         self.attach_node(node);
         size.depth
     }
@@ -216,15 +217,15 @@ impl YamlTreeBuilder<'_> {
         // A block scalar is always a string, and its span excludes its header.
         let is_text =
             style == Style::Block || (style == Style::Plain && !scalar::may_be_non_string(value));
-        let read = if is_text { None } else { scalar::parse_scalar(source) };
-        let value = read.unwrap_or_else(|| ScalarValue::Str(value.into()));
+        let parsed = if is_text { None } else { scalar::parse_scalar(source) };
+        let value = parsed.unwrap_or_else(|| ScalarValue::Str(value.into()));
         let end = span.start + source.trim_end().len();
         Node { kind: YamlValue::Scalar(value, style), span: span.start..end }
     }
 
     /// Adds a finished node to its parent as a key, value or item, or makes it the root.
     fn attach_node(&mut self, node: Node) {
-        match self.open.last_mut() {
+        match self.open_collections.last_mut() {
             None => self.root = Some(node),
             Some(OpenCollection::Seq(_, items)) => items.push(node),
             Some(OpenCollection::Map { pairs, next, .. }) => {
@@ -261,7 +262,7 @@ fn node_to_key(text: &str, node: Node, problems: &mut Vec<YamlProblem>) -> Optio
 
 impl YamlTreeBuilder<'_> {
     fn close_collection(&mut self, end: usize) {
-        let node = match self.open.pop() {
+        let node = match self.open_collections.pop() {
             Some(OpenCollection::Seq(start, items)) => {
                 Node { span: start..end, kind: YamlValue::Seq(items) }
             }
@@ -270,8 +271,8 @@ impl YamlTreeBuilder<'_> {
             }
             None => return,
         };
-        let shown = self.text.get(node.span.clone()).map_or(0, |text| text.trim_end().len());
-        let node = Node { span: node.span.start..node.span.start + shown, ..node };
+        let trimmed_len = self.text.get(node.span.clone()).map_or(0, |text| text.trim_end().len());
+        let node = Node { span: node.span.start..node.span.start + trimmed_len, ..node };
         let anchor = self.open_anchors.pop().unwrap_or_default();
         self.record_anchor(anchor, &node);
         self.attach_node(node);
@@ -330,7 +331,7 @@ impl YamlTreeBuilder<'_> {
 
     /// Reports a syntax error at byte `at`, or its likely cause if a known mistake is found.
     fn report_syntax_error(&mut self, at: usize, info: &str) {
-        let known = self.problems.len();
+        let earlier_problem_count = self.problems.len();
         for hint in hints::explain_syntax_error(self.text, at).into_iter().take(MISTAKES_MAX) {
             match hint {
                 SyntaxMistake::Tag(span) => {
@@ -350,12 +351,12 @@ impl YamlTreeBuilder<'_> {
                 }
             }
         }
-        if self.problems.len() == known {
+        if self.problems.len() == earlier_problem_count {
             let mut at = at;
             while !self.text.is_char_boundary(at) {
                 at -= 1;
             }
-            if let Some((span, name)) = hints::find_false_space(self.text, at) {
+            if let Some((span, name)) = hints::find_lookalike_space(self.text, at) {
                 let message = format!("invalid YAML: this is {name}");
                 let help = "replace it with an ordinary space".to_owned();
                 return self.problems.push((&codes::NOT_YAML, span, message, Some(help)));

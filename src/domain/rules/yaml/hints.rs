@@ -41,33 +41,33 @@ pub(super) fn explain_syntax_error(text: &str, at: usize) -> Vec<SyntaxMistake> 
 /// Finds all such mistakes in `text`, skipping block scalars and comments.
 fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
     let mut found = Vec::new();
-    let mut open = Vec::new();
-    let mut block: Option<usize> = None;
+    let mut open_brackets = Vec::new();
+    let mut block_parent_indent: Option<usize> = None;
     let mut offset = 0;
     for line in text.split_inclusive('\n') {
         let indent = line.len() - line.trim_start().len();
-        let inside = block.is_some_and(|parent| line.trim().is_empty() || indent > parent);
-        if !inside {
-            block = None;
-            scan_line_for_mistakes(line, offset, &mut open, &mut found);
+        let is_in_block_scalar = block_parent_indent.is_some_and(|parent| line.trim().is_empty() || indent > parent);
+        if !is_in_block_scalar {
+            block_parent_indent = None;
+            scan_line_for_mistakes(line, offset, &mut open_brackets, &mut found);
             let code = line.trim_end();
             let header = [" |", " >", " |-", " >-", " |+", " >+"];
-            if open.is_empty() && header.iter().any(|end| code.ends_with(end)) {
+            if open_brackets.is_empty() && header.iter().any(|end| code.ends_with(end)) {
                 // `- key: >-` nests below the key, not below the dash.
                 let dash =
                     code.trim_start().len() - code.trim_start().trim_start_matches("- ").len();
-                block = Some(indent + dash);
+                block_parent_indent = Some(indent + dash);
             }
         }
         offset += line.len();
     }
-    found.extend(open.into_iter().map(|(_, at)| SyntaxMistake::Unclosed(at..at + 1)));
+    found.extend(open_brackets.into_iter().map(|(_, at)| SyntaxMistake::Unclosed(at..at + 1)));
     found
 }
 
 /// The last character up to the line of byte `at` that looks like a space or like nothing, where YAML needs a real
 /// space: in the indentation, or after a `:` or a `-`. Returns its span and its name.
-pub(super) fn find_false_space(text: &str, at: usize) -> Option<(Range<usize>, String)> {
+pub(super) fn find_lookalike_space(text: &str, at: usize) -> Option<(Range<usize>, String)> {
     let end = text[at..].find('\n').map_or(text.len(), |length| at + length);
     text[..end].char_indices().rev().find_map(|(index, c)| {
         let name = match c {
@@ -103,16 +103,16 @@ pub(super) fn suggest_syntax_fix(text: &str, at: usize, info: &str) -> Option<&'
     }
 }
 
-/// `open` has the closing character and the offset of each bracket that is open.
+/// `open_brackets` has the closing character and the offset of each bracket that is open.
 fn scan_line_for_mistakes(
     line: &str,
     offset: usize,
-    open: &mut Vec<(char, usize)>,
+    open_brackets: &mut Vec<(char, usize)>,
     found: &mut Vec<SyntaxMistake>,
 ) {
     let mut quote: Option<char> = None;
-    let mut before = ' ';
-    let mut value_next = false;
+    let mut previous_char = ' ';
+    let mut expects_value = false;
     let indent = line.len() - line.trim_start().len();
     let mut chars = line.char_indices().peekable();
     while let Some((at, c)) = chars.next() {
@@ -122,27 +122,27 @@ fn scan_line_for_mistakes(
             } else if c == mark {
                 quote = None;
             }
-            before = c;
+            previous_char = c;
             continue;
         }
         match c {
-            '#' if before.is_whitespace() => return,
-            '"' | '\'' if before.is_whitespace() || "[{,:(".contains(before) => quote = Some(c),
-            '$' if !open.is_empty() && line[at + 1..].starts_with('{') => {
+            '#' if previous_char.is_whitespace() => return,
+            '"' | '\'' if previous_char.is_whitespace() || "[{,:(".contains(previous_char) => quote = Some(c),
+            '$' if !open_brackets.is_empty() && line[at + 1..].starts_with('{') => {
                 let end =
                     line[at..].find('}').map_or(line.trim_end().len(), |length| at + length + 1);
                 found.push(SyntaxMistake::Flow(offset + at..offset + end));
                 while chars.next_if(|(next, _)| *next < end).is_some() {}
             }
-            '{' | '[' if !open.is_empty() || value_next || at == indent => {
-                open.push((if c == '{' { '}' } else { ']' }, offset + at));
+            '{' | '[' if !open_brackets.is_empty() || expects_value || at == indent => {
+                open_brackets.push((if c == '{' { '}' } else { ']' }, offset + at));
             }
             '}' | ']' => {
-                while let Some((_, start)) = open.pop().filter(|(closing, _)| *closing != c) {
+                while let Some((_, start)) = open_brackets.pop().filter(|(closing, _)| *closing != c) {
                     found.push(SyntaxMistake::Unclosed(start..start + 1));
                 }
             }
-            '!' if value_next && line[at + 1..].starts_with(|c: char| !c.is_whitespace()) => {
+            '!' if expects_value && line[at + 1..].starts_with(|c: char| !c.is_whitespace()) => {
                 let end = line.trim_end().len();
                 found.push(SyntaxMistake::Tag(offset + at..offset + end));
                 return;
@@ -150,14 +150,14 @@ fn scan_line_for_mistakes(
             _ => {}
         }
         if !c.is_whitespace() {
-            value_next = false;
+            expects_value = false;
         }
         if (c == ':' || c == '-') && line[at + 1..].starts_with(char::is_whitespace) {
-            value_next = true;
+            expects_value = true;
         }
-        before = c;
+        previous_char = c;
     }
     if quote.is_some() {
-        open.clear(); // The quote may hide their closing brackets.
+        open_brackets.clear(); // The quote may hide their closing brackets.
     }
 }

@@ -17,11 +17,11 @@ pub fn locate(text: &str, node: &Node, range: &Range<usize>) -> Range<usize> {
     };
     let fallback = || node.span.start..(node.span.start + 1).min(node.span.end);
     let Some(source) = text.get(node.span.clone()) else { return node.span.clone() };
-    let body = match style {
+    let opening_quote_len = match style {
         Style::Plain | Style::Block => 0,
         Style::Single | Style::Double => 1,
     };
-    let ends = value_range_in_source(source, body, value, *style, range);
+    let ends = value_range_in_source(source, opening_quote_len, value, *style, range);
     ends.map_or_else(fallback, |(start, end)| node.span.start + start..node.span.start + end)
 }
 

@@ -140,9 +140,9 @@ impl<'t> DiagnosticSink<'t> {
         self.found.dedup();
         // Drop the warning that a value such as `$HOME` is not expanded, if the same value also has an error.
         let errors = self.found.iter().filter(|found| found.severity == Severity::Error);
-        let refused: Vec<usize> = errors.map(|found| found.span.start).collect();
+        let error_offsets: Vec<usize> = errors.map(|found| found.span.start).collect();
         self.found.retain(|found| {
-            found.id != codes::NOT_EXPANDED.id || !refused.contains(&found.span.start)
+            found.id != codes::NOT_EXPANDED.id || !error_offsets.contains(&found.span.start)
         });
         self.found
     }
@@ -151,9 +151,9 @@ impl<'t> DiagnosticSink<'t> {
     /// reported.
     pub fn report_wrong_type(&mut self, node: &Node, what: &str) {
         let (line, _) = self.position(node.span.start);
-        let refused = [codes::TAG.id, codes::ALIAS.id];
+        let tag_or_alias_codes = [codes::TAG.id, codes::ALIAS.id];
         if node.is_null()
-            && self.found.iter().any(|found| found.line == line && refused.contains(&found.id))
+            && self.found.iter().any(|found| found.line == line && tag_or_alias_codes.contains(&found.id))
         {
             return;
         }
@@ -178,7 +178,7 @@ pub struct MapReader<'n> {
     /// The span of the whole map.
     pub span: Range<usize>,
     pairs: Vec<Option<(&'n Key, &'n Node)>>,
-    asked: Vec<&'static str>,
+    requested_keys: Vec<&'static str>,
 }
 
 impl<'n> MapReader<'n> {
@@ -188,7 +188,7 @@ impl<'n> MapReader<'n> {
             YamlValue::Map(pairs) => Some(Self {
                 span: node.span.clone(),
                 pairs: pairs.iter().map(|(key, node)| Some((key, node))).collect(),
-                asked: Vec::new(),
+                requested_keys: Vec::new(),
             }),
             YamlValue::Scalar(..) | YamlValue::Seq(_) => {
                 sink.report_wrong_type(node, "a map");
@@ -199,7 +199,7 @@ impl<'n> MapReader<'n> {
 
     /// Takes the key and value of the entry `name`.
     pub fn entry(&mut self, name: &'static str) -> Option<(&'n Key, &'n Node)> {
-        self.asked.push(name);
+        self.requested_keys.push(name);
         let at =
             self.pairs.iter().position(|pair| pair.is_some_and(|(key, _)| key.name == name))?;
         self.pairs[at].take()
@@ -231,7 +231,7 @@ impl<'n> MapReader<'n> {
 
     /// The key names requested so far.
     pub fn requested_keys(&self) -> &[&'static str] {
-        &self.asked
+        &self.requested_keys
     }
 
     /// Reports any of these reserved keys as not supported yet.
@@ -250,7 +250,7 @@ impl<'n> MapReader<'n> {
     /// Reports each remaining key as unknown.
     pub fn finish(mut self, sink: &mut DiagnosticSink<'_>) {
         for (key, _) in self.take_remaining() {
-            report_unknown_key(key, &self.asked, sink);
+            report_unknown_key(key, &self.requested_keys, sink);
         }
     }
 }
@@ -258,9 +258,9 @@ impl<'n> MapReader<'n> {
 /// Reports an unknown key, and suggests the nearest known one.
 pub fn report_unknown_key(key: &Key, known: &[&str], sink: &mut DiagnosticSink<'_>) {
     let message = format!("unknown key `{}`", key.name);
-    let was_on = (key.name == "true" && known.contains(&"on"))
+    let quote_on_hint = (key.name == "true" && known.contains(&"on"))
         .then(|| "YAML 1.1 tools convert the key `on` to `true`: quote it as \"on\"".to_owned());
-    sink.push(&codes::UNKNOWN_KEY, &key.span, message, was_on.or(suggest(&key.name, known)));
+    sink.push(&codes::UNKNOWN_KEY, &key.span, message, quote_on_hint.or(suggest(&key.name, known)));
     if let Some(reported) = sink.found.last_mut().filter(|it| it.span == key.span) {
         reported.meant_key = nearest_name(&key.name, known.iter().copied()).map(Into::into);
     }
@@ -405,13 +405,13 @@ pub enum NamingConvention {
 impl NamingConvention {
     /// Whether `name` follows the convention and has at most 63 characters, like a DNS label.
     pub fn fits(self, name: &str) -> bool {
-        let joint = match self {
+        let separator = match self {
             Self::Snake => '_',
             Self::Kebab => '-',
         };
         name.len() <= 63
             && name.starts_with(|c: char| c.is_ascii_lowercase())
-            && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == joint)
+            && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == separator)
     }
 
     /// The regular expression equivalent to `fits`, for JSON Schemas.
@@ -426,13 +426,13 @@ impl NamingConvention {
     pub fn check(self, name: &str, span: &Range<usize>, sink: &mut DiagnosticSink<'_>) -> bool {
         let fits = self.fits(name);
         if !fits {
-            let joint = match self {
+            let separator = match self {
                 Self::Snake => "_",
                 Self::Kebab => "-",
             };
             let message = format!("`{name}` is not a valid name");
             let help = format!(
-                "use up to 63 characters from a-z, 0-9 and `{joint}`, starting with a letter"
+                "use up to 63 characters from a-z, 0-9 and `{separator}`, starting with a letter"
             );
             sink.add_help(&codes::BAD_NAME, span, message, help);
         }

@@ -38,10 +38,10 @@ fn as_obvious_string(source: &str) -> Option<&str> {
         return Some(source);
     }
     let is_plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'-' | b'.' | b'/');
-    let begins = source.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/');
-    let words = ["null", "true", "false"];
-    let is_word = words.iter().any(|word| source.eq_ignore_ascii_case(word));
-    (begins && !is_word && source.bytes().all(is_plain)).then_some(source)
+    let has_string_start = source.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/');
+    let keywords = ["null", "true", "false"];
+    let is_keyword = keywords.iter().any(|word| source.eq_ignore_ascii_case(word));
+    (has_string_start && !is_keyword && source.bytes().all(is_plain)).then_some(source)
 }
 
 fn parse_with_serde(source: &str) -> Option<ScalarValue> {

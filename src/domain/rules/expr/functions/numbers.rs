@@ -63,21 +63,21 @@ impl Checker<'_> {
         function: MathFunction,
         args: &[Ast],
     ) -> TypedNodeKind {
-        let selects = matches!(function, MathFunction::Least | MathFunction::Greatest);
-        if args.is_empty() || (args.len() > 1 && !selects) {
+        let is_least_or_greatest = matches!(function, MathFunction::Least | MathFunction::Greatest);
+        if args.is_empty() || (args.len() > 1 && !is_least_or_greatest) {
             let count = text::count(args.len(), "argument");
             let message = format!("math.{} does not take {count}", function.name());
             return self.fail(CompileProblem::new(span.clone(), message));
         }
         let mut wanted = NUMBER_TYPES.to_vec();
-        if selects && args.len() == 1 {
+        if is_least_or_greatest && args.len() == 1 {
             wanted.extend([Type::Int, Type::Double, Type::Any].map(Type::list));
         }
         let checked: Vec<_> = args.iter().map(|arg| self.expect_type(arg, &wanted)).collect();
         let (nodes, types): (Vec<_>, Vec<_>) = checked.into_iter().collect::<Option<_>>()?;
         let mut types = types.into_iter().map(|ty| ty.loop_item_type().unwrap_or(ty));
         let first = types.next()?;
-        let ty = match (selects, types.all(|ty| ty == first)) {
+        let ty = match (is_least_or_greatest, types.all(|ty| ty == first)) {
             (false, _) => Type::Double,
             (true, true) => first,
             (true, false) => Type::Any,
@@ -97,16 +97,16 @@ impl Checker<'_> {
             let kind = ExprNodeKind::Call(Function::Quantity, vec![node]);
             Some(ExprNode { span: ast.span.clone(), kind })
         };
-        let own = as_double(target)?;
+        let receiver = as_double(target)?;
         let (op, ty) = match name {
-            "asInteger" => return Some((ExprNodeKind::Call(Function::Int, vec![own]), Type::Int)),
+            "asInteger" => return Some((ExprNodeKind::Call(Function::Int, vec![receiver]), Type::Int)),
             "add" => (Op::Add, Type::Double),
             "sub" => (Op::Subtract, Type::Double),
             "isLessThan" => (Op::Less, Type::Bool),
             "isGreaterThan" => (Op::Greater, Type::Bool),
-            _ => return Some((own.kind, Type::Double)),
+            _ => return Some((receiver.kind, Type::Double)),
         };
-        Some((ExprNodeKind::Binary(op, Box::new(own), Box::new(as_double(other?)?)), ty))
+        Some((ExprNodeKind::Binary(op, Box::new(receiver), Box::new(as_double(other?)?)), ty))
     }
 }
 
@@ -117,11 +117,11 @@ impl Evaluator<'_, '_> {
         function: MathFunction,
         args: &[Value],
     ) -> Result<Value, EvalError> {
-        let wrong = || invalid_arguments_error(node, Function::Math(function), args);
+        let invalid = || invalid_arguments_error(node, Function::Math(function), args);
         let numbers = if let [Value::List(items)] = args { items.as_slice() } else { args };
         self.charge_fuel(numbers.len())?;
         if numbers.iter().any(|value| as_double(value).is_none_or(f64::is_nan)) {
-            return Err(wrong());
+            return Err(invalid());
         }
         let order = |a: &&Value, b: &&Value| compare_values(a, b).unwrap_or(Ordering::Equal);
         let rounded = |round: fn(f64) -> f64| match args {
@@ -135,7 +135,7 @@ impl Evaluator<'_, '_> {
             MathFunction::Floor => rounded(f64::floor),
             MathFunction::Round => rounded(f64::round),
         };
-        result.ok_or_else(wrong)
+        result.ok_or_else(invalid)
     }
 }
 
@@ -153,8 +153,8 @@ pub(crate) fn call_quantity(node: &ExprNode, args: &[Value]) -> Result<Value, Ev
         [number] => as_double(number),
         _ => None,
     };
-    let wrong = || EvalError::error(&node.span, "the value is not a quantity such as 10Gi or 500m");
-    number.map(Value::Double).ok_or_else(wrong)
+    let invalid = || EvalError::error(&node.span, "the value is not a quantity such as 10Gi or 500m");
+    number.map(Value::Double).ok_or_else(invalid)
 }
 
 pub(crate) fn call_is_quantity(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
@@ -168,6 +168,6 @@ pub(crate) fn call_format_quantity(node: &ExprNode, args: &[Value]) -> Result<Va
     let number = args.first().and_then(as_double);
     let number =
         number.ok_or_else(|| invalid_arguments_error(node, Function::FormatQuantity, args))?;
-    let wrong = || EvalError::error(&node.span, "a quantity must be from 0 to 8Ei");
-    quantity::format(number).map(Value::str).ok_or_else(wrong)
+    let invalid = || EvalError::error(&node.span, "a quantity must be from 0 to 8Ei");
+    quantity::format(number).map(Value::str).ok_or_else(invalid)
 }

@@ -151,19 +151,19 @@ impl Evaluator<'_, '_> {
             }
             Function::Join => self.call_join(node, args),
             Function::Text(method) => self.call_string_method(node, method, args),
-            Function::HostOf(of) => self.call_host_lookup(node, of, args),
+            Function::HostOf(lookup) => self.call_host_lookup(node, lookup, args),
         }
     }
 
     fn call_join(&mut self, node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
-        let wrong = || invalid_arguments_error(node, Function::Join, args);
-        let [Value::List(items), Value::Str(between)] = args else { return Err(wrong()) };
+        let invalid = || invalid_arguments_error(node, Function::Join, args);
+        let [Value::List(items), Value::Str(separator)] = args else { return Err(invalid()) };
         self.charge_fuel(items.len())?;
-        let texts = items.iter().map(|item| item.as_str().ok_or_else(wrong));
+        let texts = items.iter().map(|item| item.as_str().ok_or_else(invalid));
         let texts = texts.collect::<Result<Vec<_>, _>>()?;
-        let size: usize = texts.iter().map(|text| text.len() + between.len()).sum();
+        let size: usize = texts.iter().map(|text| text.len() + separator.len()).sum();
         self.charge_fuel_for_text(size)?;
-        Ok(Value::str(texts.join(between)))
+        Ok(Value::str(texts.join(separator)))
     }
 
     fn call_age(&mut self, node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
@@ -188,14 +188,14 @@ impl Evaluator<'_, '_> {
     fn call_host_lookup(
         &mut self,
         node: &ExprNode,
-        of: HostLookup,
+        lookup: HostLookup,
         args: &[Value],
     ) -> Result<Value, EvalError> {
         let [Value::Str(name)] = args else {
-            return Err(invalid_arguments_error(node, Function::HostOf(of), args));
+            return Err(invalid_arguments_error(node, Function::HostOf(lookup), args));
         };
-        self.bindings.host_of(of, name).ok_or_else(|| EvalError::Unknown {
-            path: format!("hosts.{}({name})", of.method_name()),
+        self.bindings.host_of(lookup, name).ok_or_else(|| EvalError::Unknown {
+            path: format!("hosts.{}({name})", lookup.method_name()),
             span: node.span.clone(),
         })
     }
@@ -277,12 +277,12 @@ fn call_string_predicate(
     node: &ExprNode,
     function: Function,
     args: &[Value],
-    holds: fn(&str, &str) -> bool,
+    predicate: fn(&str, &str) -> bool,
 ) -> Result<Value, EvalError> {
     let [Value::Str(text), Value::Str(part)] = args else {
         return Err(invalid_arguments_error(node, function, args));
     };
-    Ok(Value::Bool(holds(text, part)))
+    Ok(Value::Bool(predicate(text, part)))
 }
 
 fn call_format_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
@@ -297,8 +297,8 @@ fn call_quantity_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalErr
     let [Value::Str(text)] = args else {
         return Err(invalid_arguments_error(node, Function::QuantityBytes, args));
     };
-    let wrong = || EvalError::error(&node.span, "the value is not a size such as 10Gi or 500M");
-    quantity::parse_bytes(text).map(Value::Int).ok_or_else(wrong)
+    let invalid = || EvalError::error(&node.span, "the value is not a size such as 10Gi or 500M");
+    quantity::parse_bytes(text).map(Value::Int).ok_or_else(invalid)
 }
 
 /// The size of a majority of `n` voters.

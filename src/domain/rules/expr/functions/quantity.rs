@@ -8,7 +8,7 @@ const FRACTION_SUFFIXES: [&str; 3] = ["m", "u", "n"];
 
 /// A number counts as whole if it is this close to one, so that the error of `5Gi * 1.2` does not round it up.
 const WHOLE_TOLERANCE: f64 = 1e-9;
-/// The largest count that is written exactly, as in `1500Mi`.
+/// The largest count of a unit that is written exactly, like the 1500 in `1500Mi`.
 const EXACT_COUNT_MAX: f64 = 99_999.0;
 /// The smallest count that is rounded up, so that rounding adds less than a quarter.
 const ROUNDED_COUNT_MIN: f64 = 4.0;
@@ -44,7 +44,7 @@ pub(crate) fn format(number: f64) -> Option<String> {
     let exact = binary().chain(counts(1000.0, &DECIMAL_SUFFIXES[1..]));
     let exact =
         exact.filter(|(count, _)| (0.5..=EXACT_COUNT_MAX).contains(count) && is_whole(*count));
-    if let Some((count, name)) = exact.min_by(|a, b| a.0.total_cmp(&b.0)) {
+    if let Some((count, name)) = exact.min_by(|(a, _), (b, _)| a.total_cmp(b)) {
         return Some(format!("{}{name}", count.round()));
     }
     let rounded = binary().filter(|(count, _)| *count >= ROUNDED_COUNT_MIN).last();

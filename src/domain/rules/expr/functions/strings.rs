@@ -82,12 +82,12 @@ impl Evaluator<'_, '_> {
         method: StringMethod,
         args: &[Value],
     ) -> Result<Value, EvalError> {
-        let wrong = || invalid_arguments_error(node, Function::Text(method), args);
-        let [Value::Str(text), rest @ ..] = args else { return Err(wrong()) };
+        let invalid = || invalid_arguments_error(node, Function::Text(method), args);
+        let [Value::Str(text), rest @ ..] = args else { return Err(invalid()) };
         let text: &str = text;
         // Every optional argument is an integer.
-        let optional =
-            |more: &[Value]| more.first().map(|x| x.as_int().ok_or_else(wrong)).transpose();
+        let optional_int =
+            |optional_args: &[Value]| optional_args.first().map(|x| x.as_int().ok_or_else(invalid)).transpose();
         let offset_or = |index: Option<i64>, default: usize| {
             index.map_or(Ok(default), |index| byte_offset(node, text, index))
         };
@@ -99,32 +99,32 @@ impl Evaluator<'_, '_> {
                 let tail = &text[byte_offset(node, text, *index)?..];
                 Value::str(tail.chars().take(1).collect::<String>())
             }
-            (StringMethod::Substring, [Value::Int(start), more @ ..]) => {
+            (StringMethod::Substring, [Value::Int(start), optional_args @ ..]) => {
                 let range =
-                    byte_offset(node, text, *start)?..offset_or(optional(more)?, text.len())?;
+                    byte_offset(node, text, *start)?..offset_or(optional_int(optional_args)?, text.len())?;
                 let reversed =
                     || EvalError::error(&node.span, "the substring ends before it starts");
                 Value::str(text.get(range).ok_or_else(reversed)?)
             }
-            (StringMethod::IndexOf, [Value::Str(part), more @ ..]) => {
-                let from = offset_or(optional(more)?, 0)?;
+            (StringMethod::IndexOf, [Value::Str(part), optional_args @ ..]) => {
+                let from = offset_or(optional_int(optional_args)?, 0)?;
                 position_value(text, text[from..].find(&**part).map(|at| from + at))
             }
-            (StringMethod::LastIndexOf, [Value::Str(part), more @ ..]) => {
-                let end = offset_or(optional(more)?, text.len())? + part.len();
+            (StringMethod::LastIndexOf, [Value::Str(part), optional_args @ ..]) => {
+                let end = offset_or(optional_int(optional_args)?, text.len())? + part.len();
                 let head = (0..=end.min(text.len())).rev().find_map(|end| text.get(..end));
                 position_value(text, head.and_then(|head| head.rfind(&**part)))
             }
-            (StringMethod::Replace, [Value::Str(old), Value::Str(new), more @ ..]) => {
-                let count = text.matches(&**old).take(count_limit(optional(more)?)).count();
+            (StringMethod::Replace, [Value::Str(old), Value::Str(new), optional_args @ ..]) => {
+                let count = text.matches(&**old).take(count_limit(optional_int(optional_args)?)).count();
                 self.charge_fuel(count)?;
                 self.charge_fuel_for_text(count.saturating_mul(new.len()))?;
                 Value::str(text.replacen(&**old, new, count))
             }
-            (StringMethod::Split, [Value::Str(separator), more @ ..]) => {
-                self.split(text, separator, count_limit(optional(more)?))?
+            (StringMethod::Split, [Value::Str(separator), optional_args @ ..]) => {
+                self.split(text, separator, count_limit(optional_int(optional_args)?))?
             }
-            (_, _) => return Err(wrong()),
+            (_, _) => return Err(invalid()),
         })
     }
 

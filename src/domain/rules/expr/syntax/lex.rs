@@ -12,7 +12,9 @@ pub(crate) enum ExprToken<'s> {
     /// An integer of at most 2^63. That maximum is valid only after a minus sign.
     Int(u64),
     Double(f64),
+    /// A string literal, with its escape sequences decoded.
     Text(String),
+    /// An operator or punctuation mark from [`SYMBOLS`].
     Sign(&'static str),
     End,
 }
@@ -114,22 +116,22 @@ impl<'s> Lexer<'s> {
                 .int_token(from, u64::from_str_radix(&self.source[from + 2..self.at], 16).ok());
         }
         self.skip_while(|byte| byte.is_ascii_digit());
-        let mut has_decimals = false;
+        let mut is_double = false;
         if self.peek(0) == Some(b'.') && self.is_digit(1) {
-            has_decimals = true;
+            is_double = true;
             self.at += 1;
             self.skip_while(|byte| byte.is_ascii_digit());
         }
         if matches!(self.peek(0), Some(b'e' | b'E')) {
             let sign = usize::from(matches!(self.peek(1), Some(b'+' | b'-')));
             if self.is_digit(1 + sign) {
-                has_decimals = true;
+                is_double = true;
                 self.at += 1 + sign;
                 self.skip_while(|byte| byte.is_ascii_digit());
             }
         }
         let text = &self.source[from..self.at];
-        if !has_decimals {
+        if !is_double {
             return self.int_token(from, text.parse().ok());
         }
         match text.parse::<f64>() {
@@ -155,17 +157,17 @@ impl<'s> Lexer<'s> {
         let from = self.at;
         let quote = if self.peek(0) == Some(b'"') { '"' } else { '\'' };
         let triple_quote = if quote == '"' { "\"\"\"" } else { "'''" };
-        let is_long = self.rest().starts_with(triple_quote);
-        let end = if is_long { triple_quote } else { &triple_quote[..1] };
-        self.at += end.len();
+        let is_triple_quoted = self.rest().starts_with(triple_quote);
+        let closing_quote = if is_triple_quoted { triple_quote } else { &triple_quote[..1] };
+        self.at += closing_quote.len();
         let mut text = String::new();
         loop {
             let start = self.at;
-            if self.rest().starts_with(end) {
-                self.at += end.len();
+            if self.rest().starts_with(closing_quote) {
+                self.at += closing_quote.len();
                 return Ok(ExprToken::Text(text));
             }
-            let Some(letter) = self.next_char().filter(|c| is_long || !matches!(c, '\n' | '\r'))
+            let Some(letter) = self.next_char().filter(|c| is_triple_quoted || !matches!(c, '\n' | '\r'))
             else {
                 return Err(CompileProblem::new(from..start, "string not closed"));
             };

@@ -130,19 +130,19 @@ impl ExprParser<'_> {
         balanced_tree(terms, AstKind::And)
     }
 
-    /// Parses a chain of binary operators whose precedence is at least `rank`.
-    fn parse_binary(&mut self, rank: usize) -> AstResult {
+    /// Parses a chain of binary operators whose precedence is at least `min_precedence`.
+    fn parse_binary(&mut self, min_precedence: usize) -> AstResult {
         let start = self.span().start;
         let mut left = self.parse_unary()?;
         for count in 0.. {
-            let Some((op, found)) = self.peek_operator().filter(|(_, found)| *found >= rank) else {
+            let Some((op, precedence)) = self.peek_operator().filter(|(_, precedence)| *precedence >= min_precedence) else {
                 break;
             };
             if count == MAX_CHAIN {
                 return self.error_here(format!("more than {MAX_CHAIN} operators in a row"));
             }
             self.at += 1;
-            let right = self.parse_binary(found + 1)?;
+            let right = self.parse_binary(precedence + 1)?;
             left = self.finish_node(start, AstKind::Binary(op, left, right))?;
         }
         Ok(left)
@@ -162,27 +162,27 @@ impl ExprParser<'_> {
         };
         let ranked = Op::PRECEDENCE_LEVELS.iter().enumerate();
         ranked
-            .flat_map(|(rank, operators)| operators.iter().map(move |op| (*op, rank)))
+            .flat_map(|(precedence, operators)| operators.iter().map(move |op| (*op, precedence)))
             .find(|(op, _)| op.symbol() == sign)
     }
 
     fn parse_unary(&mut self) -> AstResult {
         let start = self.span().start;
-        let mut odd = false;
+        let mut is_negated = false;
         if self.is_at_symbol("!") {
             while self.eat("!") {
-                odd = !odd;
+                is_negated = !is_negated;
             }
             let operand = self.parse_postfix()?;
-            return if odd { self.finish_node(start, AstKind::Not(operand)) } else { Ok(operand) };
+            return if is_negated { self.finish_node(start, AstKind::Not(operand)) } else { Ok(operand) };
         }
         // A minus sign directly before a number is part of the literal.
         while self.is_at_symbol("-") && !self.is_signed_number() {
             self.at += 1;
-            odd = !odd;
+            is_negated = !is_negated;
         }
         let operand = self.parse_postfix()?;
-        if odd { self.finish_node(start, AstKind::Negate(operand)) } else { Ok(operand) }
+        if is_negated { self.finish_node(start, AstKind::Negate(operand)) } else { Ok(operand) }
     }
 
     fn is_signed_number(&self) -> bool {
@@ -215,13 +215,13 @@ impl ExprParser<'_> {
     }
 
     /// Parses the field name or method call after a dot.
-    fn parse_selection(&mut self, start: usize, of: Box<Ast>) -> AstResult {
+    fn parse_selection(&mut self, start: usize, target: Box<Ast>) -> AstResult {
         let name = self.parse_field_name()?;
         if !self.eat("(") {
-            return self.finish_node(start, AstKind::Select(of, name));
+            return self.finish_node(start, AstKind::Select(target, name));
         }
         let args = self.parse_arguments()?;
-        self.finish_node(start, AstKind::Call { target: Some(of), name, args })
+        self.finish_node(start, AstKind::Call { target: Some(target), name, args })
     }
 
     fn parse_field_name(&mut self) -> Result<String, Box<CompileProblem>> {
