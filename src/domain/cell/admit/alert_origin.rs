@@ -105,8 +105,8 @@ impl Cell {
         let signals = no_alerts.signals(subject, response, now);
         let mut bindings = response_bindings(self, subject, &signals, now);
         bindings.values.remove("queries");
-        let holds = response.evaluate_confirm(&bindings) == Ok(true);
+        let holds_without_alerts = response.evaluate_confirm(&bindings) == Ok(true);
         bindings.values.retain(|name, _| UNPROBED_VARIABLES.contains(&name.as_str()));
-        holds && response.evaluate_confirm(&bindings) != Ok(true)
+        holds_without_alerts && response.evaluate_confirm(&bindings) != Ok(true)
     }
 }

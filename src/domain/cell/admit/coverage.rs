@@ -50,7 +50,8 @@ pub struct MonitoringSurvey {
     pub without_metrics: Vec<MemberName>,
     /// The entries of `etcd.endpoints` that no longer answer, each with its failure.
     pub dead_endpoints: Vec<String>,
-    /// The members whose static pods would start a new cluster without data.
+    /// The members whose static pods have `initial-cluster-state=new`, and so would start a new cluster without data.
+    #[deprecated(note = "RENAME members_with_new_cluster_state")]
     pub bootstrapping: Vec<MemberName>,
     /// What the Kubernetes role lacks for the repairs that follow an attestation.
     pub role_gap: Option<String>,
@@ -59,8 +60,8 @@ pub struct MonitoringSurvey {
 /// Names the parts of a cluster that no response is about: `etcd`, `the nodes` or both. `None` if there are none.
 pub fn uncovered_components(cluster: &Cluster, rules: &Rules) -> Option<&'static str> {
     let lacks = |component| rules.responses.values().all(|response| response.about != component);
-    let etcd = cluster.has_etcd() && lacks(RepairComponent::Etcd);
-    match (etcd, cluster.kubernetes.is_some() && lacks(RepairComponent::Node)) {
+    let is_etcd_uncovered = cluster.has_etcd() && lacks(RepairComponent::Etcd);
+    match (is_etcd_uncovered, cluster.kubernetes.is_some() && lacks(RepairComponent::Node)) {
         (true, true) => Some("etcd or the nodes"),
         (true, false) => Some("etcd"),
         (false, true) => Some("the nodes"),
@@ -104,28 +105,28 @@ impl MonitoringSurvey {
         if *self == Self::default() {
             return Vec::new();
         }
-        let entry = cluster_value(cluster);
+        let cluster_variable = cluster_value(cluster);
         let usable = rules.responses.values().map(|response| &**response).filter(|response| {
             has_usable_playbook(response, cluster, rules, catalogue)
-                && can_trigger(response, &entry, |_| true)
+                && can_trigger(response, &cluster_variable, |_| true)
         });
         let usable: Vec<&Response> = usable.collect();
-        let by_alert = usable.iter().copied().filter(|response| !response.is_watched_in(cluster));
-        let by_alert: Vec<&Response> = by_alert.collect();
+        let alert_triggered = usable.iter().copied().filter(|response| !response.is_watched_in(cluster));
+        let alert_triggered: Vec<&Response> = alert_triggered.collect();
         let gaps = [
-            ("triggers", self.missing_rules(&by_alert, &entry)),
-            ("prometheus", self.missing_targets(&by_alert, &entry)),
-            ("metrics", self.missing_metrics(&usable, cluster)),
-            ("inventory", self.stale_endpoints()),
-            ("service", self.bootstrapping_pods()),
+            ("triggers", self.missing_rules_warning(&alert_triggered, &cluster_variable)),
+            ("prometheus", self.missing_targets_warning(&alert_triggered, &cluster_variable)),
+            ("metrics", self.missing_metrics_warning(&usable, cluster)),
+            ("inventory", self.dead_endpoints_warning()),
+            ("service", self.new_cluster_state_warning()),
             ("role", self.role_gap.clone()),
         ];
         gaps.into_iter()
-            .filter_map(|(what, text)| Some(CoverageGap { kind: what, text: text? }))
+            .filter_map(|(kind, text)| Some(CoverageGap { kind, text: text? }))
             .collect()
     }
 
-    fn bootstrapping_pods(&self) -> Option<String> {
+    fn new_cluster_state_warning(&self) -> Option<String> {
         (!self.bootstrapping.is_empty()).then(|| {
             format!(
                 "The static pod of {} has initial-cluster-state=new, so a member that loses its data can start an \
@@ -136,7 +137,7 @@ impl MonitoringSurvey {
         })
     }
 
-    fn stale_endpoints(&self) -> Option<String> {
+    fn dead_endpoints_warning(&self) -> Option<String> {
         (!self.dead_endpoints.is_empty()).then(|| {
             format!(
                 "No member answers at {}. quorate follows etcd's member list, but could not find the members again \
@@ -147,7 +148,7 @@ impl MonitoringSurvey {
     }
 
     /// Names the responses for which Prometheus has no alerting rule.
-    fn missing_rules(&self, responses: &[&Response], entry: &Value) -> Option<String> {
+    fn missing_rules_warning(&self, responses: &[&Response], cluster_variable: &Value) -> Option<String> {
         let loaded = match self.alert_rules.as_ref()? {
             Ok(loaded) => loaded,
             Err(why) => {
@@ -160,7 +161,7 @@ impl MonitoringSurvey {
             }
         };
         let untriggered =
-            responses.iter().filter(|one| !is_triggered_by(one, entry, loaded, |_| true));
+            responses.iter().filter(|one| !is_triggered_by(one, cluster_variable, loaded, |_| true));
         Some(format!(
             "Prometheus has no alerting rule that triggers {}. Unless their alerts come from elsewhere, these repairs \
              never start. Run `quorate rules export shipped`, and load the files in `shipped/alerts` into Prometheus.",
@@ -169,15 +170,15 @@ impl MonitoringSurvey {
     }
 
     /// Names the members that Prometheus does not scrape, and the responses whose alerts cannot fire without them.
-    fn missing_targets(&self, responses: &[&Response], entry: &Value) -> Option<String> {
+    fn missing_targets_warning(&self, responses: &[&Response], cluster_variable: &Value) -> Option<String> {
         if self.unscraped.is_empty() {
             return None;
         }
         let loaded = self.alert_rules.iter().flatten().next().filter(|_| self.scrapes_no_member);
         let untriggered = responses.iter().copied().filter(|one| {
             loaded.is_some_and(|loaded| {
-                is_triggered_by(one, entry, loaded, |_| true)
-                    && !is_triggered_by(one, entry, loaded, |rule| !rule.needs_etcd_targets)
+                is_triggered_by(one, cluster_variable, loaded, |_| true)
+                    && !is_triggered_by(one, cluster_variable, loaded, |rule| !rule.needs_etcd_targets)
             })
         });
         let untriggered = names(untriggered)
@@ -191,7 +192,7 @@ impl MonitoringSurvey {
     }
 
     /// Names the responses that need the members' metrics to confirm a fault.
-    fn missing_metrics(&self, responses: &[&Response], cluster: &Cluster) -> Option<String> {
+    fn missing_metrics_warning(&self, responses: &[&Response], cluster: &Cluster) -> Option<String> {
         if self.without_metrics.is_empty() {
             return None;
         }
@@ -243,11 +244,11 @@ fn has_usable_playbook(
 /// Whether the alerts of the loaded rules that pass `can_fire` can open the response's incident.
 fn is_triggered_by(
     response: &Response,
-    entry: &Value,
+    cluster_variable: &Value,
     loaded: &[LoadedAlertRule],
     can_fire: fn(&LoadedAlertRule) -> bool,
 ) -> bool {
-    can_trigger(response, entry, |signal| {
+    can_trigger(response, cluster_variable, |signal| {
         let matchers = response.signals.get(signal).into_iter().flatten();
         let mut pairs =
             matchers.flat_map(|matchers| loaded.iter().map(move |rule| (matchers, rule)));
@@ -256,16 +257,16 @@ fn is_triggered_by(
 }
 
 /// Whether `when` can hold if only the signals that pass `can_fire` ever fire.
-fn can_trigger(response: &Response, entry: &Value, can_fire: impl Fn(&str) -> bool) -> bool {
-    let live: Vec<&str> =
+fn can_trigger(response: &Response, cluster_variable: &Value, can_fire: impl Fn(&str) -> bool) -> bool {
+    let can_fire_names: Vec<&str> =
         response.signals.keys().map(String::as_str).filter(|it| can_fire(it)).collect();
     let signals = response.signals.keys().map(|name| {
-        // The count of a live signal stays unknown, since any number of its alerts may fire.
-        let counts = (!live.contains(&name.as_str())).then_some(("firing", Value::Int(0)));
+        // The count of a signal that can fire stays unknown, since any number of its alerts may fire.
+        let counts = (!can_fire_names.contains(&name.as_str())).then_some(("firing", Value::Int(0)));
         (name.as_str(), Value::map(counts))
     });
-    let known = TriggerVariables { cluster: entry, signals: Value::map(signals) };
-    !live.is_empty() && response.when.eval_bool(&known) != Ok(false)
+    let known = TriggerVariables { cluster: cluster_variable, signals: Value::map(signals) };
+    !can_fire_names.is_empty() && response.when.eval_bool(&known) != Ok(false)
 }
 
 /// The variables of `when` that are known before any alert fires.

@@ -39,7 +39,7 @@ pub struct GraceFacts {
     /// grace period after the incident opened. If that time has passed, the time of the next probe.
     pub until: Time,
     /// Whether the incident is new: it opened less than one grace period ago, or is still waiting for its first probe.
-    pub is_first: bool,
+    pub is_new_incident: bool,
     /// The last verdict and its reason, for display.
     pub verdict: String,
     /// The reading that was missing, where the sample was unknown.
@@ -52,7 +52,7 @@ pub struct Conflict {
     /// A sentence that names the run.
     pub text: String,
     /// Whether only an operator can end the run.
-    pub needs_person: bool,
+    pub needs_operator: bool,
 }
 
 /// All inputs of a decision.
@@ -68,7 +68,7 @@ pub struct Facts<'a> {
     pub paused: Option<String>,
     /// The end of the current maintenance window, if any.
     pub maintenance: Option<Time>,
-    /// Whether a silence holds the incident.
+    /// Whether an Alertmanager silence covers the incident's alerts, which blocks its repair.
     pub silenced: bool,
     /// A sentence that names the response that inhibits this one, if any.
     pub inhibited: Option<String>,
@@ -77,17 +77,17 @@ pub struct Facts<'a> {
     /// Whether a rung of the ladder applies.
     pub has_rung: bool,
     /// When the rung's `after` delay ends.
-    pub rung_from: Time,
+    pub rung_due_at: Time,
     /// The run that occupies the cluster, if any.
     pub conflict: Option<Conflict>,
     /// The subject's earlier attempts.
     pub ledger: &'a Ledger,
     /// The response's guards.
     pub guards: &'a Guards,
-    /// The guards for this playbook and its fault domain, in evaluation order.
-    pub declared: Vec<Guard>,
+    /// The guards for this playbook and its repair component, in evaluation order.
+    pub playbook_guards: Vec<Guard>,
     /// The playbook that would run, if the mode is `observe`.
-    pub observes: Option<String>,
+    pub observe_mode_playbook: Option<String>,
 }
 
 /// Evaluates the guards in order. The first that blocks determines the decision.
@@ -95,8 +95,8 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
     check_cluster_state(facts)
         .or_else(|| check_confirmation(facts))
         .or_else(|| check_timing(facts))
-        .or_else(|| facts.declared.iter().find_map(|guard| guard.blocking_decision(facts.now)))
-        .or_else(|| observe_mode_decision(facts.observes.as_deref()?))
+        .or_else(|| facts.playbook_guards.iter().find_map(|guard| guard.blocking_decision(facts.now)))
+        .or_else(|| observe_mode_decision(facts.observe_mode_playbook.as_deref()?))
         .unwrap_or_else(|| Decision {
             action: DecisionAction::Run,
             reason: None,
@@ -114,9 +114,9 @@ fn blocking_decision(
 }
 
 /// The decision in `observe` mode when no other guard blocks: report the playbook, but do not run it.
-fn observe_mode_decision(what: &str) -> Option<Decision> {
+fn observe_mode_decision(playbook: &str) -> Option<Decision> {
     let text = format!(
-        "{what} would be run now, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
+        "{playbook} would be run now, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
          in the cluster's entry under `clusters`, or in the override that sets `observe`. Changes take effect within \
          seconds."
     );
@@ -149,8 +149,8 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
             "The alerts that trigger this response are silenced.",
         );
     }
-    if let Some(first) = &facts.inhibited {
-        return blocking_decision(DecisionAction::Skip, Reason::Inhibited, first.as_str());
+    if let Some(inhibition) = &facts.inhibited {
+        return blocking_decision(DecisionAction::Skip, Reason::Inhibited, inhibition.as_str());
     }
     None
 }
@@ -159,7 +159,7 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
 /// rung.
 fn check_confirmation(facts: &Facts<'_>) -> Option<Decision> {
     let grace = &facts.grace;
-    if !grace.complete && (grace.is_first || grace.holds == Some(true)) {
+    if !grace.complete && (grace.is_new_incident || grace.holds == Some(true)) {
         // The text stays on display while the probes change, so it does not quote the verdict.
         let until = text::time(grace.until);
         let text = if grace.holds == Some(true) {
@@ -198,10 +198,10 @@ fn check_confirmation(facts: &Facts<'_>) -> Option<Decision> {
 /// rung's `after` delay.
 fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
     let (now, guards, ledger) = (facts.now, facts.guards, facts.ledger);
-    if let Some(at_work) = &facts.conflict {
+    if let Some(conflict) = &facts.conflict {
         let action =
-            if at_work.needs_person { DecisionAction::Escalate } else { DecisionAction::Skip };
-        return blocking_decision(action, Reason::Conflict, at_work.text.as_str());
+            if conflict.needs_operator { DecisionAction::Escalate } else { DecisionAction::Skip };
+        return blocking_decision(action, Reason::Conflict, conflict.text.as_str());
     }
     let until = ledger.last_success().map(|at| at.after(guards.cooldown)).filter(|at| *at > now);
     if let Some(until) = until {
@@ -235,9 +235,9 @@ fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
         let text = attempt_limit_message(ledger, guards.attempts);
         return blocking_decision(DecisionAction::Escalate, Reason::Attempts, text);
     }
-    if facts.rung_from > now {
-        let text = format!("The ladder's next playbook is due at {}.", text::time(facts.rung_from));
-        return blocking_decision(DecisionAction::Wait(facts.rung_from), Reason::Grace, text);
+    if facts.rung_due_at > now {
+        let text = format!("The ladder's next playbook is due at {}.", text::time(facts.rung_due_at));
+        return blocking_decision(DecisionAction::Wait(facts.rung_due_at), Reason::Grace, text);
     }
     None
 }

@@ -1,4 +1,4 @@
-//! The guards that depend on a playbook's declarations and its fault domain.
+//! The guards that depend on a playbook's declarations and its repair component.
 //!
 //! [`crate::cell`] builds the list of guards that apply, and each carries its own result. The guards that apply to all
 //! playbooks are in [`super::decision`].
@@ -37,7 +37,7 @@ pub enum Guard {
     /// A voter has, or may have, the cluster's data.
     Survivor {
         /// Whether there is such a voter.
-        is_there: bool,
+        exists: bool,
     },
     /// No down member can come back.
     Permanence {
@@ -89,16 +89,16 @@ impl Guard {
 
     /// This guard's objection to a node's repair, with its explanation. Only a request that shows it can waive it.
     pub fn node_objection(&self) -> Option<&(NodeObjection, String)> {
-        let (Self::LeftAlone(found) | Self::ControlPlane(found) | Self::Voter(found)) = self else {
+        let (Self::LeftAlone(check) | Self::ControlPlane(check) | Self::Voter(check)) = self else {
             return None;
         };
-        found.as_ref().err()
+        check.as_ref().err()
     }
 
     /// The decision if this guard blocks the playbook, or `None` if it passes.
     pub fn blocking_decision(&self, now: Time) -> Option<Decision> {
         match self {
-            Self::Etcd(found) => skip_if_failed(Reason::Inhibited, found),
+            Self::Etcd(check) => skip_if_failed(Reason::Inhibited, check),
             Self::LeftAlone(Ok(()))
             | Self::Unhealthy(Ok(()))
             | Self::ControlPlane(Ok(()))
@@ -111,14 +111,14 @@ impl Guard {
             | Self::Voter(Err((_, why))) => {
                 Some(Decision::blocked(DecisionAction::Ask, Reason::Budget, why.as_str()))
             }
-            Self::Version(found) => skip_if_failed(Reason::Version, found),
-            Self::Capability(found) => skip_if_failed(Reason::Capability, found),
-            Self::Survivor { is_there } => (!is_there).then(no_survivor_decision),
+            Self::Version(check) => skip_if_failed(Reason::Version, check),
+            Self::Capability(check) => skip_if_failed(Reason::Capability, check),
+            Self::Survivor { exists } => (!exists).then(no_survivor_decision),
             Self::Permanence { may_return } => permanence_decision(may_return),
             Self::Unseen(text) => {
                 Some(Decision::blocked(DecisionAction::Ask, Reason::Permanence, text.as_str()))
             }
-            Self::LossBudget(found) => found.as_ref().err().map(|over| loss_budget_decision(over)),
+            Self::LossBudget(check) => check.as_ref().err().map(|excess| loss_budget_decision(excess)),
             Self::LossOpen(loss) => loss.map(|loss| {
                 let text = format!("An earlier data loss, {}, is not acknowledged.", loss.short());
                 Decision::blocked(DecisionAction::Ask, Reason::LossOpen, text)
@@ -134,8 +134,8 @@ impl Guard {
     }
 }
 
-fn skip_if_failed(reason: Reason, found: &Result<(), String>) -> Option<Decision> {
-    let why = found.as_ref().err()?;
+fn skip_if_failed(reason: Reason, check: &Result<(), String>) -> Option<Decision> {
+    let why = check.as_ref().err()?;
     Some(Decision::blocked(DecisionAction::Skip, reason, why.as_str()))
 }
 
@@ -157,11 +157,11 @@ fn permanence_decision(may_return: &[String]) -> Option<Decision> {
     Some(Decision::blocked(DecisionAction::Ask, Reason::Permanence, text))
 }
 
-fn loss_budget_decision(over: &str) -> Decision {
+fn loss_budget_decision(excess: &str) -> Decision {
     let text = format!(
         "The repair needs approval: {} To accept such a loss automatically, set a `loss_budget` that covers it, such \
          as `{{window: 30s}}`, in the cluster's entry under `clusters`. Changes take effect within seconds.",
-        text::sentence(over)
+        text::sentence(excess)
     );
     Decision::blocked(DecisionAction::Ask, Reason::LossBudget, text)
 }

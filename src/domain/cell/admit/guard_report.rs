@@ -61,52 +61,52 @@ pub(in crate::cell) fn neutral_facts<'a>(
             complete: true,
             holds,
             until: now,
-            is_first: false,
+            is_new_incident: false,
             verdict,
             missing: None,
         },
         has_rung: true,
-        rung_from: now,
+        rung_due_at: now,
         conflict: None,
         ledger,
         guards,
-        declared: Vec::new(),
-        observes: None,
+        playbook_guards: Vec::new(),
+        observe_mode_playbook: None,
     }
 }
 
 /// The results of the guards that need no incident, in evaluation order.
 pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     let (ledger, guards) = (Ledger::default(), no_guards());
-    let clear = || neutral_facts(facts.now, &ledger, &guards);
-    let Facts { ever_healthy, isolation, paused, maintenance, grace, conflict, observes, .. } =
+    let neutral = || neutral_facts(facts.now, &ledger, &guards);
+    let Facts { ever_healthy, isolation, paused, maintenance, grace, conflict, observe_mode_playbook, .. } =
         facts.clone();
-    let each = [
-        (Facts { ever_healthy, ..clear() }, Reason::Forming, "the cluster has been seen healthy"),
-        (Facts { isolation, ..clear() }, Reason::Blind, "quorate is not network-isolated"),
-        (Facts { paused, ..clear() }, Reason::Paused, "the cluster is not paused"),
-        (Facts { maintenance, ..clear() }, Reason::Maintenance, "no maintenance window is open"),
-        (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict justifies this repair"),
-        (Facts { conflict, ..clear() }, Reason::Conflict, "no other run is in the way"),
+    let general = [
+        (Facts { ever_healthy, ..neutral() }, Reason::Forming, "the cluster has been seen healthy"),
+        (Facts { isolation, ..neutral() }, Reason::Blind, "quorate is not network-isolated"),
+        (Facts { paused, ..neutral() }, Reason::Paused, "the cluster is not paused"),
+        (Facts { maintenance, ..neutral() }, Reason::Maintenance, "no maintenance window is open"),
+        (Facts { grace, ..neutral() }, Reason::NotConfirmed, "the verdict justifies this repair"),
+        (Facts { conflict, ..neutral() }, Reason::Conflict, "no other run is in the way"),
     ];
-    let each =
-        each.iter().map(|(facts, reason, about)| GuardResult::from_facts(facts, *reason, about));
-    let declared =
-        facts.declared.iter().map(|guard| GuardResult::from_playbook_guard(guard, facts.now));
+    let general =
+        general.iter().map(|(facts, reason, about)| GuardResult::from_facts(facts, *reason, about));
+    let playbook_guards =
+        facts.playbook_guards.iter().map(|guard| GuardResult::from_playbook_guard(guard, facts.now));
     let mode = GuardResult::from_facts(
-        &Facts { observes, ..clear() },
+        &Facts { observe_mode_playbook, ..neutral() },
         Reason::Observe,
         "the mode is not `observe`",
     );
-    each.chain(timing_results(facts.ledger, facts.guards, facts.now))
-        .chain(declared)
+    general.chain(timing_results(facts.ledger, facts.guards, facts.now))
+        .chain(playbook_guards)
         .chain([mode])
         .collect()
 }
 
 /// The results of the guards that limit when a response may try again.
 pub fn timing_results(ledger: &Ledger, guards: &Guards, now: Time) -> Vec<GuardResult> {
-    let ask = |reason, about, guards: Guards| {
+    let evaluate = |reason, about, guards: Guards| {
         let mut ledger = ledger.clone();
         if reason != Reason::Approval {
             ledger.denials = 0;
@@ -119,14 +119,14 @@ pub fn timing_results(ledger: &Ledger, guards: &Guards, now: Time) -> Vec<GuardR
     let Guards { cooldown, tolerance, attempts, .. } = *guards;
     let backoff = || Guards { backoff: guards.backoff, ..no_guards() };
     vec![
-        ask(Reason::Cooldown, "no cooldown is in effect", Guards { cooldown, ..no_guards() }),
-        ask(
+        evaluate(Reason::Cooldown, "no cooldown is in effect", Guards { cooldown, ..no_guards() }),
+        evaluate(
             Reason::Tolerance,
             "the failure has lasted longer than the tolerance",
             Guards { tolerance, ..no_guards() },
         ),
-        ask(Reason::Approval, "no approval request was recently denied or expired", backoff()),
-        ask(Reason::Backoff, "no backoff is in effect", backoff()),
-        ask(Reason::Attempts, "attempts are left", Guards { attempts, ..no_guards() }),
+        evaluate(Reason::Approval, "no approval request was recently denied or expired", backoff()),
+        evaluate(Reason::Backoff, "no backoff is in effect", backoff()),
+        evaluate(Reason::Attempts, "attempts are left", Guards { attempts, ..no_guards() }),
     ]
 }

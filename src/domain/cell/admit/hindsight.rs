@@ -28,23 +28,26 @@ use crate::{
 const STORED_NODES_MAX: usize = 16;
 
 /// Stored expression variables, with the time at which to evaluate them.
-struct StoredBindings<'b>(&'b BTreeMap<String, Value>, Time);
+struct StoredBindings<'b> {
+    values: &'b BTreeMap<String, Value>,
+    now: Time,
+}
 
 impl Variables for StoredBindings<'_> {
     fn root(&self, name: &str) -> Option<Value> {
-        self.0.get(name).cloned()
+        self.values.get(name).cloned()
     }
 
     fn host_of(&self, kind: HostLookup, name: &str) -> Option<Value> {
         let all = match kind {
-            HostLookup::Member => self.0.get("etcd")?.get("members")?,
-            HostLookup::Node => self.0.get("nodes")?,
+            HostLookup::Member => self.values.get("etcd")?.get("members")?,
+            HostLookup::Node => self.values.get("nodes")?,
         };
         all.get(name)?.get("host").cloned()
     }
 
     fn now(&self) -> i64 {
-        self.1.0
+        self.now.0
     }
 }
 
@@ -65,35 +68,35 @@ impl Basis {
         mut values: BTreeMap<String, Value>,
         held: StreakProgress,
         response: &Response,
-        of: (&Incident, &Ledger),
+        (incident, ledger): (&Incident, &Ledger),
         now: Time,
     ) -> Self {
-        let is_partial = trim_to_node(&mut values, of.0.subject.node());
+        let is_partial = trim_to_node(&mut values, incident.subject.node());
         let basis = Self { values, is_partial, held, answer: ResponseDecision::default() };
-        Self { answer: basis.evaluate_response(response, of, now), ..basis }
+        Self { answer: basis.evaluate_response(response, (incident, ledger), now), ..basis }
     }
 
     /// A copy in which the stored alerts are matched again, against the signals of `response`, which may have been
     /// edited. Only the labels of each signal's earliest alert were stored, so they stand for all its alerts.
     #[must_use]
     pub fn with_reassigned_alerts(&self, response: &Response) -> Self {
-        let Some(then) = self.values.get("signals").and_then(Value::as_map) else {
+        let Some(stored) = self.values.get("signals").and_then(Value::as_map) else {
             return self.clone();
         };
-        let takes = |name: &str, signal: &Value| {
+        let matches_signal = |name: &str, signal: &Value| {
             let pairs =
                 signal.get("labels").and_then(Value::as_map).filter(|all| !all.is_empty())?;
             let pairs = pairs.iter().filter_map(|(name, value)| Some((&**name, value.as_str()?)));
             let labels = Labels::new(pairs);
-            Some(response.matching_signals(&labels).any(|taker| taker == name))
+            Some(response.matching_signals(&labels).any(|matched| matched == name))
         };
-        let mut now = then.clone();
+        let mut reassigned = stored.clone();
         for name in response.signals.keys().map(String::as_str) {
-            let own = then.get(name).and_then(|signal| takes(name, signal));
-            let gained = then.values().find(|signal| takes(name, signal) == Some(true));
-            let signal = match (own, gained) {
+            let still_matches = stored.get(name).and_then(|signal| matches_signal(name, signal));
+            let newly_matching = stored.values().find(|signal| matches_signal(name, signal) == Some(true));
+            let signal = match (still_matches, newly_matching) {
                 (Some(true), _) | (None, None) => continue,
-                (Some(false) | None, Some(gained)) => gained.clone(),
+                (Some(false) | None, Some(newly_matching)) => newly_matching.clone(),
                 (Some(false), None) => {
                     let labels = Value::map([] as [(&str, Value); 0]);
                     Value::map([
@@ -104,11 +107,11 @@ impl Basis {
                     ])
                 }
             };
-            now.insert(name.into(), signal);
+            reassigned.insert(name.into(), signal);
         }
-        let mut refiled = self.clone();
-        refiled.values.insert("signals".into(), Value::map(now));
-        refiled
+        let mut basis = self.clone();
+        basis.values.insert("signals".into(), Value::map(reassigned));
+        basis
     }
 
     /// Evaluates a response, given the incident and its ledger as they were before the decision at `now`.
@@ -119,21 +122,21 @@ impl Basis {
         now: Time,
     ) -> ResponseDecision {
         let values = derived::completed(&self.values);
-        let then = StoredBindings(&values, now);
-        let holds = response.evaluate_confirm(&then).ok();
+        let stored = StoredBindings { values: &values, now };
+        let holds = response.evaluate_confirm(&stored).ok();
         let rung = response
-            .first_eligible_rung(next_rung(incident, response)..response.ladder.len(), &then);
+            .first_eligible_rung(next_rung(incident, response)..response.ladder.len(), &stored);
         let complete = holds == Some(true) && self.held.satisfies(&response.grace);
         let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);
         let (verdict, missing) = (String::new(), None);
         let decision = decide(&Facts {
-            grace: GraceFacts { complete, holds, until: now, is_first: false, verdict, missing },
+            grace: GraceFacts { complete, holds, until: now, is_new_incident: false, verdict, missing },
             has_rung: rung.is_some(),
-            rung_from: incident.confirmed_at.unwrap_or(now).after(after),
+            rung_due_at: incident.confirmed_at.unwrap_or(now).after(after),
             ..neutral_facts(now, ledger, &response.guards)
         });
         ResponseDecision {
-            is_triggered: response.when.eval_bool(&then) == Ok(true),
+            is_triggered: response.when.eval_bool(&stored) == Ok(true),
             was_confirmed: self.held.longest >= response.grace.r#for,
             action: decision.action.label().into(),
             reason: decision.reason.map(|reason| reason.label().into()),
@@ -152,9 +155,9 @@ impl Basis {
 /// The rung after the playbook that ran last, in a ladder that may have been edited since.
 fn next_rung(incident: &Incident, response: &Response) -> usize {
     let Some((_, last, _)) = incident.runs.last().filter(|_| incident.rung > 0) else { return 0 };
-    let places = response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
-    let behind = places.map(|(index, _)| index + 1);
-    behind.min_by_key(|next| next.abs_diff(incident.rung)).unwrap_or(0)
+    let matching_rungs = response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
+    let following = matching_rungs.map(|(index, _)| index + 1);
+    following.min_by_key(|next| next.abs_diff(incident.rung)).unwrap_or(0)
 }
 
 /// Reduces large node and host maps to this node and its host. Returns whether anything was dropped.
@@ -171,8 +174,8 @@ fn trim_to_node(values: &mut BTreeMap<String, Value>, node: Option<&str>) -> boo
         };
         is_partial = true;
     }
-    let entry = values.get("cluster").filter(|entry| entry.get("hosts").is_some_and(is_many));
-    if let Some(mut fields) = entry.and_then(Value::as_map).cloned() {
+    let cluster = values.get("cluster").filter(|cluster| cluster.get("hosts").is_some_and(is_many));
+    if let Some(mut fields) = cluster.and_then(Value::as_map).cloned() {
         fields.remove("hosts");
         values.insert("cluster".into(), Value::map(fields));
         is_partial = true;

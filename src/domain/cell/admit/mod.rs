@@ -3,7 +3,7 @@
 //! | A rule about | Belongs in |
 //! |---|---|
 //! | Any repair: a pause, the grace period, backoff | [`decision`], which also fixes the order of the guards |
-//! | What a playbook destroys, or its fault domain | [`guard`] for the decision, [`guards`] for the evidence |
+//! | What a playbook destroys, or its repair component | [`guard`] for the decision, [`guards`] for the evidence |
 //! | Whether a run needs approval, or is turned off | [`policy`] |
 //! | Other runs: locks, concurrency, the disruption budget | [`queue`] |
 //! | What the cluster's platform can do | [`suitability`] |

@@ -81,9 +81,9 @@ fn is_for_hosts(call: &ActionCall) -> bool {
     call.action.starts_with("host.") && call.args.contains_key("member")
 }
 
-/// Whether the steps make a call that matches `is_meant` without first testing the platform in an `expect` or a
+/// Whether the steps make a call that satisfies `is_match` without first testing the platform in an `expect` or a
 /// `when`.
-fn calls_without_layout_check(steps: &[Step], is_meant: fn(&ActionCall) -> bool) -> bool {
+fn calls_without_layout_check(steps: &[Step], is_match: fn(&ActionCall) -> bool) -> bool {
     steps
         .iter()
         .take_while(
@@ -91,9 +91,9 @@ fn calls_without_layout_check(steps: &[Step], is_meant: fn(&ActionCall) -> bool)
         )
         .filter(|step| !step.when.as_ref().is_some_and(tests_platform))
         .any(|step| {
-            matches!(&step.kind, StepKind::Action(call) if is_meant(call))
+            matches!(&step.kind, StepKind::Action(call) if is_match(call))
                 || nested_steps(step)
-                    .is_some_and(|inner| calls_without_layout_check(inner, is_meant))
+                    .is_some_and(|inner| calls_without_layout_check(inner, is_match))
         })
 }
 
@@ -149,7 +149,7 @@ pub fn describe_etcd_repairs(
         let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
         matches!(role, Some(Role::PowerOn))
     };
-    let (mut available, mut with_hosts) = (Vec::new(), Vec::new());
+    let (mut available, mut need_host_access) = (Vec::new(), Vec::new());
     for playbook in rules.playbooks.values() {
         let is_about_power = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().into_iter().any(switches_power);
@@ -167,13 +167,13 @@ pub fn describe_etcd_repairs(
         if why_unsuitable(playbook, cluster, catalogue).is_none() {
             available.push(&playbook.name);
         } else if !calls_without_layout_check(&playbook.steps, is_for_pods) {
-            with_hosts.push(&playbook.name);
+            need_host_access.push(&playbook.name);
         }
     }
     let available = format!("Available: {}.", text::list(available));
-    Some(if with_hosts.is_empty() {
+    Some(if need_host_access.is_empty() {
         available
     } else {
-        format!("{available} Host access would add {}.", text::list(with_hosts))
+        format!("{available} Host access would add {}.", text::list(need_host_access))
     })
 }

@@ -44,12 +44,12 @@ impl Cell {
 
 /// Whether neither a member nor its host answers, and the member is not the current leader.
 pub(in crate::cell) fn is_member_unresponsive(probe: &Observation, member: &MemberName) -> bool {
-    let Some(now) = probe.evidence.members.get(member) else { return false };
-    let has_host = probe.evidence.hosts.get(&now.host).is_some_and(|host| host.reachable);
-    let leads = probe.judgement.voters_current && probe.judgement.leader.as_ref() == Some(member);
+    let Some(readings) = probe.evidence.members.get(member) else { return false };
+    let is_host_reachable = probe.evidence.hosts.get(&readings.host).is_some_and(|host| host.reachable);
+    let is_leader = probe.judgement.voters_current && probe.judgement.leader.as_ref() == Some(member);
     // A host that was not probed is also marked reachable. Count it as answering only if the member's process was
     // actually probed there.
-    !((has_host && now.process.was_attempted()) || now.shows_sign_of_life() || leads)
+    !((is_host_reachable && readings.process.was_attempted()) || readings.shows_sign_of_life() || is_leader)
 }
 
 impl CommandHandler<'_> {
@@ -58,15 +58,15 @@ impl CommandHandler<'_> {
         &mut self,
         member: MemberName,
         attribution: Attribution,
-        terms: AttestationOptions,
+        options: AttestationOptions,
     ) -> Result<CommandReply, OperatorCommandError> {
         let state = self.attestable_member_state(&member)?;
         let cluster = self.draft.cell.name();
         let observation = self.draft.cell.last_observation();
-        let is_doubted =
+        let is_in_untrusted_cluster =
             observation.is_some_and(|probe| self.is_in_untrusted_cluster(probe, &member));
-        self.refuse_if_alive(&member, &state, is_doubted, terms)?;
-        if let Some(since) = terms.since.filter(|since| *since > self.draft.now) {
+        self.refuse_if_alive(&member, &state, is_in_untrusted_cluster, options)?;
+        if let Some(since) = options.since.filter(|since| *since > self.draft.now) {
             let text = format!(
                 "--since {} is in the future. Give the time when {member} last took part in writes.",
                 text::time(since)
@@ -80,29 +80,29 @@ impl CommandHandler<'_> {
             ));
             return Err(OperatorCommandError::Invalid(text));
         }
-        let in_its_place = readings.and_then(|one| Some(one.client.value()?.member_id));
-        let in_its_place = in_its_place.filter(|id| state.id.is_some_and(|own| own != *id));
+        let replacement_id = readings.and_then(|one| Some(one.client.value()?.member_id));
+        let replacement_id = replacement_id.filter(|id| state.id.is_some_and(|own| own != *id));
         // If a member with another ID answers at this address, the data directory belongs to that other member.
-        let is_there = state.data == Some(DataState::Present) && in_its_place.is_none();
-        if is_there && !terms.despite_data {
+        let has_readable_data = state.data == Some(DataState::Present) && replacement_id.is_none();
+        if has_readable_data && !options.despite_data {
             return Err(OperatorCommandError::Invalid(self.readable_data_message(&member, &state)));
         }
-        let is_anothers = readings.is_some_and(|one| one.data.is_other_members_data());
-        if is_anothers && in_its_place.is_none() && !terms.despite_data {
+        let has_other_members_data = readings.is_some_and(|one| one.data.is_other_members_data());
+        if has_other_members_data && replacement_id.is_none() && !options.despite_data {
             return Err(other_members_data_error(&member, &state));
         }
-        let new_machine = self.replacement_machine_id(&member, terms)?;
-        let is_settled = terms.despite_data || new_machine.is_some();
-        if !is_settled && self.draft.cell.may_run_unobserved(observation, &member) {
-            return Err(if is_doubted {
+        let new_machine = self.replacement_machine_id(&member, options)?;
+        let is_stated_to_be_off = options.despite_data || new_machine.is_some();
+        if !is_stated_to_be_off && self.draft.cell.may_run_unobserved(observation, &member) {
+            return Err(if is_in_untrusted_cluster {
                 restored_member_error(&member, cluster)
             } else {
                 unknown_liveness_error(&member, &state)
             });
         }
-        let (at, until) = (self.draft.now, self.draft.now.after(terms.duration));
-        let mut text = attested_message(&member, cluster, until, in_its_place, is_doubted);
-        if is_there {
+        let (at, until) = (self.draft.now, self.draft.now.after(options.duration));
+        let mut text = attested_message(&member, cluster, until, replacement_id, is_in_untrusted_cluster);
+        if has_readable_data {
             text = format!(
                 "{text} Its data stays where it is. {}",
                 self.describe_possible_loss(&member)
@@ -120,10 +120,10 @@ impl CommandHandler<'_> {
             reason: attribution.reason,
             at,
             until,
-            since: terms.since,
+            since: options.since,
             id: state.id,
-            epoch: self.draft.cell.probes.last_known.as_deref().map(|row| row.epoch),
-            despite_data: terms.despite_data,
+            epoch: self.draft.cell.probes.last_known.as_deref().map(|last_known| last_known.epoch),
+            despite_data: options.despite_data,
             new_machine,
         };
         self.draft.apply_record(Record::Attested(AttestedRecord { member, attestation }));
@@ -131,29 +131,29 @@ impl CommandHandler<'_> {
     }
 
     /// Refuses to attest that a live member is lost. `--despite-data` overrides this in two cases: the member runs in a
-    /// cluster that quorate does not recognise, as after a manual restore (`is_doubted`), or it has stopped answering
-    /// since a run that is now rolling back took it down.
+    /// cluster that quorate does not recognise, as after a manual restore (`is_in_untrusted_cluster`), or it has
+    /// stopped answering since a run that is now rolling back took it down.
     fn refuse_if_alive(
         &self,
         member: &MemberName,
         state: &MemberState,
-        is_doubted: bool,
-        terms: AttestationOptions,
+        is_in_untrusted_cluster: bool,
+        options: AttestationOptions,
     ) -> Result<(), OperatorCommandError> {
-        let is_unheard = self
+        let has_stopped_answering = self
             .draft
             .cell
             .last_observation()
             .is_some_and(|probe| self.draft.cell.is_alive_only_by_old_readings(probe, member));
         let is_alive = state.alive == Some(true) || self.is_current_leader(member);
-        if !is_alive || ((is_doubted || is_unheard) && terms.despite_data) {
+        if !is_alive || ((is_in_untrusted_cluster || has_stopped_answering) && options.despite_data) {
             return Ok(());
         }
         let run =
-            self.draft.cell.state.control_plane_run().filter(|_| state.quiesced && !is_doubted);
+            self.draft.cell.state.control_plane_run().filter(|_| state.quiesced && !is_in_untrusted_cluster);
         Err(match run {
             Some(run) => out_of_service_error(member, run.id),
-            None if is_doubted => restored_member_error(member, self.draft.cell.name()),
+            None if is_in_untrusted_cluster => restored_member_error(member, self.draft.cell.name()),
             None => OperatorCommandError::Invalid(format!(
                 "{member} is alive, so it cannot be attested as lost. To give it up, stop it first."
             )),
@@ -172,17 +172,17 @@ impl CommandHandler<'_> {
     fn replacement_machine_id(
         &self,
         member: &MemberName,
-        terms: AttestationOptions,
+        options: AttestationOptions,
     ) -> Result<Option<Uuid>, OperatorCommandError> {
-        let row = self.draft.cell.probes.last_known.as_deref();
-        let seen = row.zip(self.draft.cell.last_observation());
-        let other = seen.and_then(|(row, probe)| row.changed_machine_ids(member, &probe.evidence));
-        match (other, terms.new_machine) {
-            (Some((now, _)), true) => Ok(Some(now)),
-            (Some((now, then)), false) if !terms.despite_data => {
-                let (now, then) = (now.as_simple(), then.as_simple());
+        let last_known = self.draft.cell.probes.last_known.as_deref();
+        let seen = last_known.zip(self.draft.cell.last_observation());
+        let changed_ids = seen.and_then(|(last_known, probe)| last_known.changed_machine_ids(member, &probe.evidence));
+        match (changed_ids, options.new_machine) {
+            (Some((current_id, _)), true) => Ok(Some(current_id)),
+            (Some((current_id, previous_id)), false) if !options.despite_data => {
+                let (current_id, previous_id) = (current_id.as_simple(), previous_id.as_simple());
                 Err(OperatorCommandError::Invalid(format!(
-                    "The host of {member} answers with the machine ID {now}, but {member} ran on {then}. If the old \
+                    "The host of {member} answers with the machine ID {current_id}, but {member} ran on {previous_id}. If the old \
                      machine is permanently off and the new one replaces it, add --new-machine. Otherwise correct the \
                      host's address."
                 )))
@@ -199,16 +199,16 @@ impl CommandHandler<'_> {
     /// has been replaced, or the member reports the cluster ID of a list that the probe read and rejected. Attesting
     /// such a member gives up the data that it had in the original cluster.
     fn is_in_untrusted_cluster(&self, probe: &Observation, member: &MemberName) -> bool {
-        let known =
-            self.draft.cell.probes.last_known.as_deref().and_then(|row| row.marks.get(member));
+        let known_wal_mark =
+            self.draft.cell.probes.last_known.as_deref().and_then(|last_known| last_known.marks.get(member));
         let Some(readings) = probe.evidence.members.get(member) else { return false };
-        let mark = readings.data.value().and_then(|data| data.mark.as_ref());
+        let wal_mark = readings.data.value().and_then(|data| data.mark.as_ref());
         let status = readings.client.value().filter(|status| status.leader.is_some());
-        let is_its_own =
+        let has_same_cluster_id =
             |set: &QuorumRead| status.is_some_and(|status| status.cluster_id == set.cluster_id);
-        let is_other = known.zip(mark).is_some_and(|(then, now)| then != now)
-            || probe.evidence.voters.as_ref().is_some_and(is_its_own);
-        status.is_some() && is_other && !probe.judgement.voters_current
+        let is_other_cluster = known_wal_mark.zip(wal_mark).is_some_and(|(then, now)| then != now)
+            || probe.evidence.voters.as_ref().is_some_and(has_same_cluster_id);
+        status.is_some() && is_other_cluster && !probe.judgement.voters_current
     }
 
     /// The state of the member to attest. Any member in the inventory or the member list can be attested.
@@ -242,20 +242,20 @@ impl CommandHandler<'_> {
     /// Tells the operator which revisions `member` may hold, compared with the most recent live member, so that they
     /// can judge what giving up its data would lose.
     fn describe_possible_loss(&self, member: &MemberName) -> String {
-        let Some(row) = self.draft.cell.probes.last_known.as_deref() else {
+        let Some(last_known) = self.draft.cell.probes.last_known.as_deref() else {
             return format!("The last revision of {member} is unknown.");
         };
-        let (revision, at) = (row.voters.revision, text::time(row.at));
-        let best = self
+        let (revision, at) = (last_known.voters.revision, text::time(last_known.at));
+        let members = self
             .draft
             .cell
             .last_observation()
             .into_iter()
             .flat_map(|probe| &probe.judgement.members);
-        let others = best.filter(|(name, state)| *name != member && state.alive == Some(true));
+        let others = members.filter(|(name, state)| *name != member && state.alive == Some(true));
         let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
-        let best = best.map_or("no other live member reports a revision".to_owned(), |best| {
-            format!("the most recent live member is {} at revision {}", best.1, best.0)
+        let best = best.map_or("no other live member reports a revision".to_owned(), |(revision, name)| {
+            format!("the most recent live member is {name} at revision {revision}")
         });
         let chosen =
             self.draft.cell.state.control_plane_run().and_then(RunExecutor::chosen_survivor);
@@ -304,9 +304,9 @@ impl CommandHandler<'_> {
     /// not to a name.
     fn move_attestations_to_new_names(&mut self, listed: &SmallMap<MemberName, ListedMember>) {
         let attestations = &self.draft.cell.state.attested;
-        let renamed = attestations.iter().filter_map(|(member, given)| {
-            let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == given.id)?;
-            (name != member).then(|| (member.clone(), name.clone(), given.clone()))
+        let renamed = attestations.iter().filter_map(|(member, attested)| {
+            let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == attested.id)?;
+            (name != member).then(|| (member.clone(), name.clone(), attested.clone()))
         });
         for (old, member, attestation) in renamed.collect::<Vec<_>>() {
             let why = format!("the attested member is now named {member}");
@@ -323,7 +323,7 @@ impl CommandHandler<'_> {
         if let Some(set) = current {
             self.move_attestations_to_new_names(&set.members);
         }
-        let epoch = self.draft.cell.probes.last_known.as_deref().map(|row| row.epoch);
+        let epoch = self.draft.cell.probes.last_known.as_deref().map(|last_known| last_known.epoch);
         let ended = |(member, attestation): (&MemberName, &Attestation)| {
             let Some(state) = probe.judgement.members.get(member) else {
                 let why = "the member was removed from the cluster".to_owned();
@@ -367,11 +367,11 @@ fn attested_message(
     member: &MemberName,
     cluster: &ClusterName,
     until: Time,
-    in_its_place: Option<EtcdId>,
-    is_doubted: bool,
+    replacement_id: Option<EtcdId>,
+    is_in_untrusted_cluster: bool,
 ) -> String {
-    match in_its_place {
-        None if is_doubted => previous_data_lost_message(member, until),
+    match replacement_id {
+        None if is_in_untrusted_cluster => previous_data_lost_message(member, until),
         None => format!(
             "{member} of {cluster} is attested as permanently lost until {}.",
             text::time(until)
@@ -437,13 +437,13 @@ pub(in crate::cell) fn describe_attestations(
     judgement: &Judgement,
     now: Time,
 ) -> Vec<String> {
-    let counts = |member: &MemberName| {
+    let is_relied_on = |member: &MemberName| {
         let state = judgement.members.get(member);
         state.is_some_and(|state| state.permanence == Some(Permanence::Attested))
     };
     let attestations = cell.state.attested.iter();
     let attestations =
-        attestations.filter(|(member, attestation)| attestation.is_valid_at(now) && counts(member));
+        attestations.filter(|(member, attestation)| attestation.is_valid_at(now) && is_relied_on(member));
     let line = |(member, attestation): (&MemberName, &Attestation)| {
         let since = attestation
             .since

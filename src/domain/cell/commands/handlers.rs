@@ -49,16 +49,16 @@ fn no_request_error(run: &Run) -> OperatorCommandError {
 
 impl CommandHandler<'_> {
     /// Executes or refuses a command. The reply is sent once the records are durable.
-    pub(in crate::cell) fn handle_command(&mut self, ticket: Ticket, order: OperatorCommand) {
-        if matches!(order, OperatorCommand::Look(_)) {
+    pub(in crate::cell) fn handle_command(&mut self, ticket: Ticket, command: OperatorCommand) {
+        if matches!(command, OperatorCommand::Look(_)) {
             self.draft.observer().request_full_probe(ticket);
             return;
         }
-        if matches!(order, OperatorCommand::Examine(_)) {
+        if matches!(command, OperatorCommand::Examine(_)) {
             self.draft.observer().request_preflight(ticket);
             return;
         }
-        let result = self.execute(order);
+        let result = self.execute(command);
         if result.is_ok() {
             self.draft.withdraw_overtaken_requests();
             self.draft.observer().schedule_full_probe(); // A command such as `attest` can change the verdict.
@@ -128,17 +128,17 @@ impl CommandHandler<'_> {
         run: RunId,
         attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
-        let (parked, entry) = (self.find_parked_run(run)?, self.draft.cell.inventory());
-        let has_moved = !self.draft.cell.setup.is_retired && !parked.plan.matches_inventory(entry);
+        let (parked, inventory) = (self.find_parked_run(run)?, self.draft.cell.inventory());
+        let has_inventory_changed = !self.draft.cell.setup.is_retired && !parked.plan.matches_inventory(inventory);
         // A run started by an old quorate version (store schema 1) does not continue past its point of no
         // return until an operator has checked it. Resuming counts as that check. It is recorded by journalling
         // `places`, the digest of the members' data locations.
-        let adopts = parked.plan.is_legacy && parked.past_return.is_some();
-        let places = (has_moved || adopts).then(|| parked.plan.data_locations_digest(entry));
+        let confirms_legacy_run = parked.plan.is_legacy && parked.past_return.is_some();
+        let places = (has_inventory_changed || confirms_legacy_run).then(|| parked.plan.data_locations_digest(inventory));
         let retry = resume::paths_to_retry(parked);
         let event =
             RunEvent::RunResumed { by: attribution.by, reason: attribution.reason, retry, places };
-        let what = if has_moved {
+        let what = if has_inventory_changed {
             "is resumed with the members, hosts and paths that are now in the inventory."
         } else {
             "is resumed."
@@ -193,12 +193,12 @@ impl CommandHandler<'_> {
         run: RunId,
         attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
-        let asked = self.find_run(run)?;
-        if !asked.is_awaiting_approval() {
-            return Err(no_request_error(asked));
+        let found = self.find_run(run)?;
+        if !found.is_awaiting_approval() {
+            return Err(no_request_error(found));
         }
         let event = RunEvent::Denied { by: attribution.by, reason: attribution.reason };
-        if asked.past_return.is_some() {
+        if found.past_return.is_some() {
             let reply = self.record_event_and_reply(
                 run,
                 event,
@@ -232,23 +232,23 @@ impl CommandHandler<'_> {
             };
             return Err(conflict_error(found, format!("{id} cannot be stopped: {why}")));
         }
-        let again = self.next_request_hint(run);
+        let hint = self.next_request_hint(run);
         self.draft.executor(run).cancel_for_operator(run, &attribution.by, &attribution.reason);
         Ok(format!(
             "{id} stops when its current step ends. Steps with an `undo` are rolled back. Other changes stay, such \
-             as a member that it started.{again}"
+             as a member that it started.{hint}"
         ).into())
     }
 
     /// Tells the operator when quorate will request approval again after a denial or a stop. Empty if it will not.
     fn next_request_hint(&mut self, run: RunId) -> String {
-        let Some(again) = self.draft.incident_handler().next_approval_request_time(run) else {
+        let Some(next_request_at) = self.draft.incident_handler().next_approval_request_time(run) else {
             return String::new();
         };
         format!(
             " If the problem persists, quorate requests approval again for this repair, no earlier than {}. To hold \
              the whole incident, run `{}`.",
-            text::time(again),
+            text::time(next_request_at),
             Command::Snooze(run).line()
         )
     }
@@ -295,9 +295,9 @@ impl CommandHandler<'_> {
             max_loss: max_loss.or(ask.loss.as_ref().and_then(|loss| loss.upper.max_revisions())),
         };
         let shortage = self.draft.cell.budget_shortage(found, self.draft.now);
-        let over = shortage
+        let budget_note = shortage
             .map_or(String::new(), |shortage| format!(" {shortage} This run exceeds that."));
-        Ok(self.record_event_and_reply(run, event, &format!("is approved.{over}")).then_watch(run))
+        Ok(self.record_event_and_reply(run, event, &format!("is approved.{budget_note}")).then_watch(run))
     }
 
     fn abandon(
@@ -315,18 +315,18 @@ impl CommandHandler<'_> {
         let parked = self.find_parked_run(run)?;
         let undo =
             parked.past_return.is_none() && !self.draft.cell.is_restored_cluster_in_use(parked);
-        let is_nowhere =
+        let is_missing_from_inventory =
             self.draft.cell.setup.is_retired && self.draft.cell.inventory().etcd.members.is_empty();
         // The refusals below apply only if the rollback still has to change the cluster. It is acceptable if it only
         // fails to remove quorate's own files, such as its claim file, because those do not block other runs for long.
-        let mut left = parking::pending_cleanup_entries(parked).into_iter();
-        let changes = undo && left.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
+        let mut pending_cleanup = parking::pending_cleanup_entries(parked).into_iter();
+        let rollback_changes_cluster = undo && pending_cleanup.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
         let may_serve = !self.draft.cell.setup.is_retired
             && self.draft.cell.last_observation().is_none_or(|probe| {
                 !probe.judgement.lacks_quorum() || probe.evidence.voters.is_some()
             });
         let is_rebuild = parked.plan.destroys == DestructionLevel::Data;
-        if changes
+        if rollback_changes_cluster
             && is_rebuild
             && may_serve
             && !parked.plan.matches_inventory(self.draft.cell.inventory())
@@ -336,7 +336,7 @@ impl CommandHandler<'_> {
                  previous inventory entry, then abandon the run.";
             return Err(OperatorCommandError::Conflict { message: message.into(), run: Some(run) });
         }
-        if changes && is_nowhere {
+        if rollback_changes_cluster && is_missing_from_inventory {
             let message = format!(
                 "Cluster {} is no longer in the inventory, so quorate cannot reach its members to roll back. Restore \
                  its inventory entry, then abandon the run.",

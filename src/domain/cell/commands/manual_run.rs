@@ -52,15 +52,15 @@ impl CommandHandler<'_> {
             return Err(self.blocking_guard_error(&plan, &run_subject, &decision));
         }
         // A guard that needs an operator's judgement forces an approval request in every mode.
-        let weighed = run_subject.fault_domain_guards(&self.draft.cell, false);
-        let is_weighed = weighed.iter().any(|guard| {
+        let guards = run_subject.component_guards(&self.draft.cell, /* approver_decides */ false);
+        let needs_approval = guards.iter().any(|guard| {
             guard
                 .blocking_decision(self.draft.now)
                 .is_some_and(|decision| decision.action == DecisionAction::Ask)
         });
         let trigger = Trigger::Manual(run_subject.response.map(AsRef::as_ref));
         let mode = self.draft.cell.decide_plan_mode(&run_subject, &plan, trigger).mode;
-        let mode = if is_weighed { Mode::Propose } else { mode };
+        let mode = if needs_approval { Mode::Propose } else { mode };
         let run = RunId(self.draft.cell.ids.next_id(self.draft.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();
         let despite = if despite.is_empty() {
@@ -113,6 +113,7 @@ impl CommandHandler<'_> {
             format!(" To run it anyway, add `--override {reason}`.")
         });
         let cell = &self.draft.cell;
+        // `Propose` matches the request that `guards::conflicting_run` has checked.
         let run = cell
             .blocking_run(&cell.plan_request(run_subject, plan, Mode::Propose))
             .map(|(run, _)| run.id);
@@ -131,8 +132,8 @@ impl CommandHandler<'_> {
 
 /// Explains that a guard cannot be overridden, and what to do instead.
 fn not_overridable_message(reason: Reason) -> String {
-    let asks = [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
-    if asks.contains(&reason) {
+    let left_to_approver = [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
+    if left_to_approver.contains(&reason) {
         return format!(
             "The guard {reason} cannot be overridden. Omit the override, and answer the run's approval request with \
              `quorate approve`."
@@ -142,6 +143,6 @@ fn not_overridable_message(reason: Reason) -> String {
         let text = "The guard permanence cannot be overridden. If a member is permanently lost, use `quorate attest`.";
         return text.into();
     }
-    let may = OVERRIDABLE_GUARDS.map(Reason::label).join(", ");
-    format!("The guard {reason} cannot be overridden. Only these can: {may}.")
+    let overridable = OVERRIDABLE_GUARDS.map(Reason::label).join(", ");
+    format!("The guard {reason} cannot be overridden. Only these can: {overridable}.")
 }

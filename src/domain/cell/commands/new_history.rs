@@ -42,8 +42,8 @@ impl Cell {
         ))
     }
 
-    /// The last revision that is known to be of the previous history, and when it was seen. Later reads may already have
-    /// been of the new one.
+    /// The last revision that is known to be of the previous history, and when it was seen. Later reads may already
+    /// have been of the new one.
     fn end_of_history(&self, previous: &LastKnownState) -> (i64, Time) {
         let doubt = self.state.doubts.open.first();
         doubt.map_or((previous.voters.revision, previous.at), |it| (it.last_revision, it.last_seen))
@@ -83,13 +83,13 @@ impl Cell {
                 text::list(&running)
             )));
         }
-        let unseen: Vec<&MemberName> =
+        let unobserved: Vec<&MemberName> =
             history.omitted_members().filter(|it| self.may_run_unobserved(probe, it)).collect();
-        if !unseen.is_empty() && !are_others_off {
+        if !unobserved.is_empty() && !are_others_off {
             return Err(OperatorCommandError::Invalid(format!(
                 "quorate cannot tell whether the previous cluster of {name} still runs on {}. Make sure that etcd \
                  cannot run there, then add --others-off.",
-                text::list(&unseen)
+                text::list(&unobserved)
             )));
         }
         Ok(history)

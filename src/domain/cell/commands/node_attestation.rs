@@ -52,7 +52,7 @@ impl Cell {
         let host = state.host.as_ref();
         let reading = host.and_then(|host| self.last_nodes_observation()?.hosts.get(host));
         let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
-        let sign = if !state.is_silent() {
+        let sign_of_life = if !state.is_silent() {
             "its kubelet still reports"
         } else if reading.is_some_and(Reading::has_answered) {
             "its host answers"
@@ -62,13 +62,14 @@ impl Cell {
             return None;
         };
         Some(format!(
-            "{name} is not off: {sign}. Check that you switched off the right machine, then try again in a minute."
+            "{name} is not off: {sign_of_life}. Check that you switched off the right machine, then try again in a minute."
         ))
     }
 }
 
 impl CellDraft {
-    /// Approves a run's open request with the attestation that is waiting for it, if there is one.
+    /// Approves a run's open request with the attestation that is waiting for it. Returns false if there is no such
+    /// request or attestation.
     pub(in crate::cell) fn apply_node_attestation(&mut self, run: &Run) -> bool {
         let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) else {
             return false;

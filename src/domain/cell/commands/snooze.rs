@@ -20,7 +20,7 @@ const SNOOZE_MAX: Duration = Duration::from_hours(30 * 24);
 const RETRIED_TOGETHER_MAX: usize = 50;
 
 impl CommandHandler<'_> {
-    /// Denies a run's request, unless it is already refused, and holds the run's incident for `lasts`.
+    /// Denies a run's request, unless it is already refused, and snoozes the run's incident for `duration`.
     pub(super) fn snooze(
         &mut self,
         id: RunId,
@@ -54,7 +54,7 @@ impl CommandHandler<'_> {
             until,
         };
         self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
-        self.draft.incident_handler().end_attempt(incident);
+        self.draft.incident_handler().end_ladder_pass(incident);
         Ok(format!(
             "{} is denied, and {} is snoozed until {}. To end the snooze, run `{}`.",
             id.short(),
@@ -64,17 +64,18 @@ impl CommandHandler<'_> {
         ))
     }
 
-    /// Starts an incident's ladder again, despite a snooze, a cooldown, a backoff or the attempt limit. If too many nodes
-    /// are unhealthy, all that this holds back request approval, so that they can be decided together.
+    /// Starts an incident's ladder again, despite a snooze, a cooldown, a backoff or the attempt limit. If too many
+    /// nodes are unhealthy, all the incidents that this limit blocks request approval, so that they can be decided
+    /// together.
     pub(super) fn retry(
         &mut self,
         incident: IncidentId,
         attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
-        let is_held = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
+        let is_over_unhealthy_limit = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
         let others = cell.state.open_incidents().filter(|other| {
-            is_held
+            is_over_unhealthy_limit
                 && other.id != incident
                 && !other.is_repairing()
                 && cell.is_held_by_unhealthy_limit(other)
@@ -86,10 +87,10 @@ impl CommandHandler<'_> {
                 reason: attribution.reason.clone(),
             };
             self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
-            self.draft.incident_handler().end_attempt(incident);
+            self.draft.incident_handler().end_ladder_pass(incident);
         }
         let id = incident.short();
-        Ok(if is_held {
+        Ok(if is_over_unhealthy_limit {
             let text = format!(
                 "quorate now requests approval to repair {}.",
                 text::count(others.len() + 1, "node")
@@ -104,7 +105,7 @@ impl CommandHandler<'_> {
         })
     }
 
-    /// An open incident that has no open run apart from `except`.
+    /// An open incident that has no open run. With `except`, only other runs that wait for an operator count.
     fn find_idle_incident(
         &self,
         id: IncidentId,
@@ -114,11 +115,11 @@ impl CommandHandler<'_> {
         let incident =
             incident.ok_or_else(|| OperatorCommandError::NotFound(format!("incident {id}")))?;
         // A snooze does not stop a run that is working, but another request must be answered first.
-        let is_live = |run: &RunId| {
+        let is_blocking = |run: &RunId| {
             let run = self.draft.cell.state.runs.get(run).filter(|run| Some(run.id) != except);
             run.is_some_and(|run| except.is_none() || run.waits_for_operator())
         };
-        let run = incident.open_runs().map(|(run, _)| run).find(is_live);
+        let run = incident.open_runs().map(|(run, _)| run).find(is_blocking);
         let message = match run {
             _ if incident.closed.is_some() => format!("{} is closed.", id.short()),
             Some(run) => format!(

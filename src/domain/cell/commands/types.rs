@@ -50,7 +50,7 @@ pub enum OperatorCommand {
     },
     /// Denies a run's pending request.
     Deny(RunId, Attribution),
-    /// Denies a run's request, and holds its incident for this long.
+    /// Denies a run's request, and snoozes its incident for this long.
     Snooze(RunId, Attribution, Duration),
     /// Tries an incident's repair again now.
     Retry(IncidentId, Attribution),
@@ -123,7 +123,7 @@ pub struct AttestationOptions {
 }
 
 impl AttestationOptions {
-    /// The default options, valid for `lasts`.
+    /// The default options, valid for `duration`.
     pub fn valid_for(duration: Duration) -> Self {
         Self { duration, since: None, despite_data: false, new_machine: false }
     }

@@ -35,7 +35,7 @@ impl Cell {
         }
         let StepKind::Action(call) = &step.kind else { return None };
         let title = self.setup.catalogue.get(call.action.as_str())?.title?;
-        let journalled = run.steps.get(path).map(|row| &row.args);
+        let journalled = run.steps.get(path).map(|step_run| &step_run.args);
         let argument = |name: &str| {
             let value = journalled.and_then(|args| args[name].as_str());
             value.or_else(|| call.args.get(name)?.literal_text())
@@ -91,13 +91,13 @@ impl Cell {
     /// that of a user's script or request.
     pub fn lasting_change(&self, run: &Run) -> Option<(String, bool)> {
         let spec = |action: &str| self.setup.catalogue.get(action);
-        let is_own = |action: &str| {
+        let may_last = |action: &str| {
             spec(action).is_some_and(|it| it.changes_by.is_some() || it.lasts_without_undo)
         };
         let known = run.step_with_possible_effect(|action| {
             spec(action).is_some_and(|it| it.survives_rollback)
         });
         let step = known.map(|step| (step.to_string(), true));
-        step.or_else(|| Some((run.step_with_permanent_effect(is_own)?.to_string(), false)))
+        step.or_else(|| Some((run.step_with_permanent_effect(may_last)?.to_string(), false)))
     }
 }

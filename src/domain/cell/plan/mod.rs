@@ -54,16 +54,16 @@ impl Cell {
             .flat_map(|response| response.ladder.iter().map(move |rung| (response.about, rung)))
             .filter(|(_, rung)| rung.playbook == playbook.name)
             .collect();
-        let written = playbook.params.iter().filter_map(|param| {
+        let literal_params = playbook.params.iter().filter_map(|param| {
             let value = params.get(&param.name)?;
             let in_rungs =
                 rungs.iter().filter_map(|(_, rung)| literal_value(rung.with.get(&param.name)?));
-            let is_written = in_rungs.chain(param.default.clone()).any(|written| written == *value);
-            is_written.then(|| (param.name.clone(), value.clone()))
+            let is_literal = in_rungs.chain(param.default.clone()).any(|literal| literal == *value);
+            is_literal.then(|| (param.name.clone(), value.clone()))
         });
         EscapingPolicy::new(
             rungs.iter().any(|(about, _)| about.uses_custom_evidence()),
-            written.collect(),
+            literal_params.collect(),
         )
     }
 }

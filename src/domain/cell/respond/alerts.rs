@@ -55,17 +55,17 @@ impl IncidentHandler<'_> {
     fn index_alert(&mut self, alert: &Arc<Alert>) -> Vec<Subject> {
         let (setup, now) = (self.draft.cell.setup.clone(), self.draft.now);
         let (name, responses) = (&setup.cluster.name, &setup.rules.responses);
-        let mut filed = self.draft.cell.signals.index_alert(name, responses, alert, now);
-        if !filed.refused.is_empty() && self.draft.cell.signals.is_prune_due(now) {
+        let mut indexed = self.draft.cell.signals.index_alert(name, responses, alert, now);
+        if !indexed.refused.is_empty() && self.draft.cell.signals.is_prune_due(now) {
             self.drop_resolved_subjects();
-            filed = self.draft.cell.signals.index_alert(name, responses, alert, now);
+            indexed = self.draft.cell.signals.index_alert(name, responses, alert, now);
         }
-        for subject in filed.refused {
+        for subject in indexed.refused {
             let is_first = self.draft.cell.subjects_limit.record_refusal(&subject.response);
             let alert = alert.labels.clone();
             self.draft.telemetry.push(TelemetryEvent::SubjectRefused { subject, alert, is_first });
         }
-        filed.touched
+        indexed.touched
     }
 
     /// Drops subjects whose alerts have resolved, and reports each response that is below `SUBJECTS_MAX` subjects
@@ -90,22 +90,24 @@ impl IncidentHandler<'_> {
     /// Opens incidents for firing alerts that never had one, and for alerts whose incident has closed but whose subject
     /// the last probe shows as unhealthy again.
     pub(in crate::cell) fn open_alerted_incidents(&mut self) {
-        let is_closed =
+        let has_no_open_incident =
             |subject: &&Subject| self.draft.cell.state.open_incident_for(subject).is_none();
         let subjects: Vec<Subject> =
-            self.draft.cell.signals.subjects().filter(is_closed).cloned().collect();
+            self.draft.cell.signals.subjects().filter(has_no_open_incident).cloned().collect();
         for subject in subjects {
             self.open_incident_if_triggered(&subject, None);
         }
         self.open_probe_detected_incidents(|response| response.opens_by_poll);
     }
 
-    /// Opens the incidents that the cluster's `triggers` leave to probes, after a node probe if `of_nodes` is true, and
-    /// otherwise after a full etcd probe. Any etcd fault that affects clients makes the next probe a full one.
-    pub(in crate::cell) fn open_triggered_incidents(&mut self, of_nodes: bool) {
+    /// Opens the incidents that the cluster's `triggers` leave to probes, after a node probe if `after_node_probe` is
+    /// true, and otherwise after a full etcd probe. Any etcd fault that affects clients makes the next probe a full
+    /// one.
+    #[deprecated(note = "RENAME open_probe_triggered_incidents")]
+    pub(in crate::cell) fn open_triggered_incidents(&mut self, after_node_probe: bool) {
         if self.draft.cell.setup.cluster.has_probe_trigger() {
             self.open_probe_detected_incidents(|response| {
-                response.follows_triggers && response.about.is_of_kubernetes() == of_nodes
+                response.follows_triggers && response.about.is_of_kubernetes() == after_node_probe
             });
         }
     }
@@ -113,9 +115,9 @@ impl IncidentHandler<'_> {
     /// Opens incidents for the selected responses without an alert, if the last probe confirms them.
     fn open_probe_detected_incidents(&mut self, is_selected: impl Fn(&Response) -> bool) {
         let rules = self.draft.cell.setup.rules.clone();
-        let polled = rules.responses.values().filter(|response| is_selected(response));
-        for response in polled {
-            for subject in domain_of(response.about).ill(&self.draft.cell, response) {
+        let selected = rules.responses.values().filter(|response| is_selected(response));
+        for response in selected {
+            for subject in domain_of(response.about).candidate_subjects(&self.draft.cell, response) {
                 let is_open = self.draft.cell.state.open_incident_for(&subject).is_some();
                 if !is_open
                     && !self.is_at_incident_limit(&subject)
@@ -141,13 +143,13 @@ impl IncidentHandler<'_> {
         {
             return;
         }
-        let began = self.draft.cell.signals.latest_firing_start(subject);
-        let answered = self.draft.cell.state.last_closed_at(subject);
-        let is_answered = answered.is_some_and(|closed| began.is_none_or(|began| began <= closed));
-        let is_ill =
+        let firing_since = self.draft.cell.signals.latest_firing_start(subject);
+        let last_closed_at = self.draft.cell.state.last_closed_at(subject);
+        let predates_last_close = last_closed_at.is_some_and(|closed| firing_since.is_none_or(|firing_since| firing_since <= closed));
+        let is_unhealthy =
             self.draft.cell.is_response_subject_healthy(&response, subject, self.draft.now)
                 == Some(false);
-        if is_answered && !is_ill {
+        if predates_last_close && !is_unhealthy {
             return;
         }
         let signals = subject_signals(&self.draft.cell, subject, &response, self.draft.now);

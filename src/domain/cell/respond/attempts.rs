@@ -25,14 +25,14 @@ use crate::{
 };
 
 impl IncidentHandler<'_> {
-    /// Ends a pass that is between rungs, because no further rung applies or the incident closes. Returns whether such
-    /// a pass was in progress.
-    pub(in crate::cell) fn end_attempt(&mut self, id: IncidentId) -> bool {
+    /// Ends a pass down the ladder that is between rungs, because no further rung applies or the incident closes.
+    /// Returns whether such a pass was in progress.
+    pub(in crate::cell) fn end_ladder_pass(&mut self, id: IncidentId) -> bool {
         let incident = self.draft.incident(id).filter(|one| one.rung > 0 && !one.is_repairing());
         let last = incident.and_then(|incident| incident.runs.last().cloned());
         let Some((run, _, Some(outcome))) = last else { return false };
         self.write_incident_event(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
-        self.record_pass(id);
+        self.record_ladder_pass(id);
         true
     }
 
@@ -71,18 +71,19 @@ impl IncidentHandler<'_> {
         let rung = response.and_then(|one| one.rung_of(&run.plan.playbook, incident.rung));
         let (is_optional, is_retried) =
             rung.map_or((false, false), |(_, rung)| (rung.is_optional, rung.is_retried));
-        let stays_on_offer = is_retried && response.is_some_and(|one| is_unanswered(one, run));
+        let will_ask_again = is_retried && response.is_some_and(|one| is_unanswered(one, run));
         let has_failed = matches!(outcome, Outcome::Failed | Outcome::Undone);
-        // The ladder stops after a run that was abandoned, destroyed data or escalated. After a snooze, it starts again.
-        let is_over = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
+        // The ladder stops after a run that was abandoned, destroyed data or escalated. After a snooze, it starts
+        // again.
+        let stops_ladder = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
             || is_destructive(run)
             || run.escalation().is_some()
             || incident.snooze_at(self.draft.now).is_some();
-        let moves_on = !is_over
+        let continues_ladder = !stops_ladder
             && response
                 .is_some_and(|one| incident.rung < one.ladder.len() && !was_node_busy(one, run))
-            && (has_failed || stays_on_offer || (is_optional && run.approval_failure().is_some()));
-        let is_last = !moves_on && incident.open_runs().all(|(open, _)| open == run.id);
+            && (has_failed || will_ask_again || (is_optional && run.approval_failure().is_some()));
+        let is_last = !continues_ladder && incident.open_runs().all(|(open, _)| open == run.id);
         let subject = incident.subject.clone();
         if !is_last {
             // Unless it was denied, an optional rung is offered again if a guard blocks the next one.
@@ -92,9 +93,9 @@ impl IncidentHandler<'_> {
         }
         self.write_incident_event(id, IncidentEvent::RungEnded { run: run.id, outcome, is_last });
         if is_last {
-            self.record_pass(id);
+            self.record_ladder_pass(id);
         }
-        if is_retried && !stays_on_offer {
+        if is_retried && !will_ask_again {
             self.record_attempt(subject, run.id, outcome);
         }
         if is_retried && has_failed {
@@ -102,8 +103,9 @@ impl IncidentHandler<'_> {
         }
     }
 
-    /// Records a pass as one attempt, by its last run. The runs of rungs with `retry` are recorded one by one.
-    fn record_pass(&mut self, id: IncidentId) {
+    /// Records a pass down the ladder as one attempt, by its last run. The runs of rungs with `retry` are recorded one
+    /// by one.
+    fn record_ladder_pass(&mut self, id: IncidentId) {
         let cell = &self.draft.cell;
         let Some(incident) = cell.state.incidents.get(&id) else { return };
         let response = cell.response(incident.subject.response.as_str());
@@ -138,9 +140,9 @@ impl IncidentHandler<'_> {
     /// The earliest time of the next approval request if this run's request is denied now.
     pub(in crate::cell) fn next_approval_request_time(&self, run: RunId) -> Option<Time> {
         let cell = &self.draft.cell;
-        let asked = cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
-        let (response, subject) = cell.run_response_and_subject(asked)?;
-        let playbook = Some(&asked.plan.playbook);
+        let requesting_run = cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
+        let (response, subject) = cell.run_response_and_subject(requesting_run)?;
+        let playbook = Some(&requesting_run.plan.playbook);
         let mut attempts = cell.attempts_for((response, &subject), playbook, self.draft.now);
         attempts.record_attempt(Attempt {
             denied: true,

@@ -54,9 +54,9 @@ impl IncidentHandler<'_> {
     pub(in crate::cell) fn decide_due(&mut self) {
         let is_due = |incident: &&Incident| {
             let until = incident.decision.as_ref().and_then(|current| current.until);
-            let is_seen = self.draft.cell.streaks_of(incident.id).first_sample.is_some();
+            let has_sample = self.draft.cell.streaks_of(incident.id).first_sample.is_some();
             until.is_some_and(|until| until <= self.draft.now)
-                && (is_seen || self.draft.cell.probes.failed.is_some())
+                && (has_sample || self.draft.cell.probes.failed.is_some())
         };
         let due = self.draft.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
         for id in due.collect::<Vec<_>>() {
@@ -68,17 +68,17 @@ impl IncidentHandler<'_> {
     /// it or records why it waits. `arrived` is the arrival time of the alert that triggered this, if any.
     pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
         let Some(response) = self.response_awaiting_decision(id) else { return };
-        if let Some(request) = self.draft.incident(id).and_then(|one| one.open_runs().next()) {
-            return self.decide_beside_request(id, &response, request.0);
+        if let Some((open_run, _)) = self.draft.incident(id).and_then(|one| one.open_runs().next()) {
+            return self.decide_beside_request(id, &response, open_run);
         }
         if self.queue_diagnostic(id, &response) {
             return;
         }
         self.draft.arrivals.extend(arrived.map(|at| (id, at)));
         let (mut rung, mut decision) = self.decision_for(id, &response);
-        let is_over = decision.reason == Some(Reason::NoPlaybook)
+        let is_pass_over = decision.reason == Some(Reason::NoPlaybook)
             || self.should_restart_ladder(id, &response, &decision);
-        if is_over && self.end_attempt(id) {
+        if is_pass_over && self.end_ladder_pass(id) {
             // No later rung can run, so the next attempt starts at the first rung.
             (rung, decision) = self.decision_for(id, &response);
         }
@@ -95,7 +95,7 @@ impl IncidentHandler<'_> {
                     );
                     return self.enqueue(id, index, request);
                 }
-                Err(wrong) => decision = unplannable_decision(&rung, &wrong),
+                Err(error) => decision = unplannable_decision(&rung, &error),
             }
         }
         self.draft.cell.queue.remove_incident(id);
@@ -105,12 +105,13 @@ impl IncidentHandler<'_> {
         self.append_decision(id, &response, &decision);
     }
 
-    /// The response of an open incident that has no diagnostic at work, and no open run apart from an idle request.
+    /// The response of an open incident that has no diagnostic at work, and no open run apart from one that waits for
+    /// approval without locks.
     fn response_awaiting_decision(&self, id: IncidentId) -> Option<Arc<Response>> {
         let incident = self.draft.incident(id).filter(|one| {
             one.closed.is_none()
                 && !one.is_diagnosing()
-                && (!one.is_repairing() || self.draft.cell.idle_request(one).is_some())
+                && (!one.is_repairing() || self.draft.cell.run_awaiting_approval_without_locks(one).is_some())
         })?;
         self.draft.cell.response(incident.subject.response.as_str()).cloned()
     }
@@ -123,18 +124,18 @@ impl IncidentHandler<'_> {
         scope: &RunScope,
     ) -> bool {
         let Some(response) = self.response_awaiting_decision(id) else { return false };
-        let (has_request, has_paged) = self
+        let (has_open_run, has_paged) = self
             .draft
             .incident(id)
             .map_or((false, false), |one| (one.is_repairing(), one.operator_call.is_some()));
-        if !has_request && self.dispatch_diagnostic(id, &response) {
+        if !has_open_run && self.dispatch_diagnostic(id, &response) {
             return true;
         }
         let (rung, decision) = self.decision_for(id, &response);
         let Some((index, rung)) = rung.filter(|_| decision.action == DecisionAction::Run) else {
             return false;
         };
-        if has_request && !self.runs_beside_request(id, (index, &rung), &decision) {
+        if has_open_run && !self.may_run_beside_request(id, (index, &rung), &decision) {
             return false;
         }
         let plan = self.plan_rung(id, &response, &rung).ok().map(|(_, plan)| plan);
@@ -148,7 +149,8 @@ impl IncidentHandler<'_> {
         true
     }
 
-    /// The decision for an incident, with the rung that it applies to. `Run` means that the incident may join the queue.
+    /// The decision for an incident, with the rung that it applies to. `Run` means that the incident may join the
+    /// queue.
     ///
     /// While a run works on the same subject or holds a lock that the repair needs, the cluster is in a transient
     /// state, which other guards could misjudge.
@@ -159,39 +161,39 @@ impl IncidentHandler<'_> {
         response: &Arc<Response>,
     ) -> (Option<(usize, Rung)>, Decision) {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let alone = guards::decision_with_conflict(
-            guards::external_conflict(cell),
+        let (rung, decision) = guards::decision_with_conflict(
+            guards::cluster_wide_conflict(cell),
             cell,
             id,
             response,
             now,
         );
-        if alone.1.action == DecisionAction::Run {
+        if decision.action == DecisionAction::Run {
             let repair =
                 (!cell.repairs_quorum(response)).then(|| cell.ready_quorum_repair(now)).flatten();
-            let Some(text) = repair.map(preemption::quorum_priority_message) else { return alone };
+            let Some(text) = repair.map(preemption::quorum_priority_message) else { return (rung, decision) };
             return (
-                alone.0,
+                rung,
                 Decision { action: DecisionAction::Skip, reason: Some(Reason::Conflict), text },
             );
         }
         let may_conflict =
-            alone.1.reason != Some(Reason::Conflict) && cell.state.open_runs().next().is_some();
-        let blocking = alone.0.as_ref().filter(|_| may_conflict);
+            decision.reason != Some(Reason::Conflict) && cell.state.open_runs().next().is_some();
+        let blocking = rung.as_ref().filter(|_| may_conflict);
         let blocking = blocking
             .and_then(|(_, rung)| cell.blocking_run(&cell.rung_request(id, response, rung)?));
-        let Some((run, text)) = blocking else { return alone };
+        let Some((run, text)) = blocking else { return (rung, decision) };
         // A run that a quorum repair would preempt must not hide that the repair needs an operator.
-        if matches!(alone.1.action, DecisionAction::Ask | DecisionAction::Escalate)
+        if matches!(decision.action, DecisionAction::Ask | DecisionAction::Escalate)
             && cell.repairs_quorum(response)
             && run.incident.is_some()
             && cell.is_preemptible_run(run)
             && !preemption::touches_etcd(cell, run)
         {
-            return alone;
+            return (rung, decision);
         }
         guards::decision_with_conflict(
-            Some(Conflict { text, needs_person: false }),
+            Some(Conflict { text, needs_operator: false }),
             cell,
             id,
             response,
@@ -321,22 +323,22 @@ impl IncidentHandler<'_> {
         let subject = &incident.subject;
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);
         let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
-        let mut given = guards::rung_params(rung, &bindings)?;
+        let mut params = guards::rung_params(rung, &bindings)?;
         for param in playbook.params.iter().filter(|param| param.ty == ParamType::Host) {
-            if let Some(Value::Str(instance)) = given.get_mut(&param.name)
+            if let Some(Value::Str(instance)) = params.get_mut(&param.name)
                 && let Ok(host) = self.draft.cell.host_of_instance(instance)
             {
                 *instance = host.as_str().into();
             }
         }
-        let mut plan = self.draft.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))?;
+        let mut plan = self.draft.cell.plan(playbook, params).map_err(|errors| errors.join("; "))?;
         plan.alert = RunAlert::of_incident(&signals, &incident.alert);
         let run_subject = RunSubject::for_response(response, subject.clone());
         plan.scope = self.draft.cell.run_scope(&plan, &run_subject, self.draft.now);
         Ok((run_subject, plan))
     }
 
-    /// The mode that the configuration gives a rung's plan.
+    /// The mode that the configuration gives a rung's plan. If the incident or its response is gone, the run must ask.
     pub(super) fn configured_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
         let cell = &self.draft.cell;
         let run_subject = self.draft.incident(id).and_then(|incident| {
@@ -351,10 +353,10 @@ impl IncidentHandler<'_> {
     /// The mode in which a rung's plan runs now.
     pub(super) fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
         let mode = self.configured_mode(id, rung, plan);
-        let is_in_doubt = mode == Mode::Auto
+        let has_reason_to_ask = mode == Mode::Auto
             && !rung.is_diagnostic
             && !self.draft.cell.reasons_to_ask(Some(id), plan, self.draft.now).is_empty();
-        if is_in_doubt { Mode::Propose } else { mode }
+        if has_reason_to_ask { Mode::Propose } else { mode }
     }
 
     /// Journals the start of a run. The executor begins it in the same call of `Cell::step`.
@@ -401,12 +403,12 @@ fn decision_latency(
 }
 
 /// The decision for a playbook that cannot be planned. It escalates with the reason `no_playbook`.
-fn unplannable_decision(rung: &Rung, wrong: &str) -> Decision {
+fn unplannable_decision(rung: &Rung, error: &str) -> Decision {
     let text = format!(
         "Playbook {} cannot be planned for this incident: {}. Correct the playbook, or the rung's `with` in the \
          response.",
         rung.playbook,
-        wrong.trim_end_matches('.')
+        error.trim_end_matches('.')
     );
     Decision { action: DecisionAction::Escalate, reason: Some(Reason::NoPlaybook), text }
 }
@@ -415,23 +417,23 @@ fn unplannable_decision(rung: &Rung, wrong: &str) -> Decision {
 /// verdict, time or playbook.
 fn is_decision_text_outdated(decision: &Decision, before: &CurrentDecision, now: Time) -> bool {
     let verdict = |text: &str| text.split([':', ';']).next().map(str::to_owned);
-    let is_over = before.until.is_some_and(|until| until <= now);
+    let has_wait_ended = before.until.is_some_and(|until| until <= now);
     match decision.action {
         // A reload may move the end of a maintenance window.
         DecisionAction::Wait(until) if decision.reason == Some(Reason::Maintenance) => {
             before.until != Some(until)
         }
-        DecisionAction::Wait(until) => is_over && until > now,
+        DecisionAction::Wait(until) => has_wait_ended && until > now,
         DecisionAction::Run
         | DecisionAction::Skip
         | DecisionAction::Ask
         | DecisionAction::Escalate => {
             // In `observe` mode, the text names the playbook that would run.
-            let is_observed = decision.reason == Some(Reason::Observe);
-            let is_verdict =
+            let is_observe_mode = decision.reason == Some(Reason::Observe);
+            let quotes_verdict =
                 matches!(decision.reason, Some(Reason::NotConfirmed | Reason::Unknown));
-            (is_observed && decision.text != before.text)
-                || (is_verdict && verdict(&decision.text) != verdict(&before.text))
+            (is_observe_mode && decision.text != before.text)
+                || (quotes_verdict && verdict(&decision.text) != verdict(&before.text))
         }
     }
 }

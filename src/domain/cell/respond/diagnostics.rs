@@ -52,15 +52,15 @@ impl IncidentHandler<'_> {
         loop {
             let (index, rung) =
                 guards::due_diagnostic(&self.draft.cell, id, response, self.draft.now)?;
-            let wrong = match self.plan_rung(id, response, rung) {
+            let error = match self.plan_rung(id, response, rung) {
                 Ok((run_subject, plan)) => return Some(((index, rung), run_subject, plan)),
-                Err(wrong) => wrong,
+                Err(error) => error,
             };
             let event = IncidentEvent::DiagnosticEnded {
                 playbook: rung.playbook.clone(),
                 outcome: Outcome::Failed,
                 output: bounded(format!(
-                    "The playbook cannot be planned for this incident: {wrong}"
+                    "The playbook cannot be planned for this incident: {error}"
                 )),
             };
             self.write_incident_event(id, event);

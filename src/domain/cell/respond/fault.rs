@@ -1,7 +1,7 @@
-//! The fault domains: etcd, API servers, nodes and the network, behind one trait.
+//! The repair components: etcd, API servers, nodes and the network, behind one trait.
 //!
-//! A response's `about` selects its domain. A new domain needs a module in `domain` with its evidence and verdict, and
-//! an implementation here.
+//! A response's `about` selects its component. A new component needs a module in `domain` with its evidence and
+//! verdict, and an implementation here.
 
 use std::fmt::Debug;
 
@@ -29,15 +29,16 @@ use crate::{
     },
 };
 
-/// Judges one kind of subject from the cell's last probe.
+/// Judges the subjects of one [`RepairComponent`] from the cell's last probe. It is unrelated to zones or racks.
 pub trait FaultDomain: Debug + Sync {
     /// Whether the subject is healthy. `None` if unknown.
+    #[deprecated(note = "RENAME is_healthy")]
     fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool>;
 
     /// Whether any probe could show that the subject is healthy. If not, its incident closes when its alerts end.
-    fn has_readings(&self, cell: &Cell, subject: &Subject) -> bool;
+    fn can_be_probed(&self, cell: &Cell, subject: &Subject) -> bool;
 
-    /// Whether the cluster was ever seen healthy. `None` if repairs in this domain do not require that.
+    /// Whether the cluster was ever seen healthy. `None` if repairs of this component do not require that.
     fn ever_healthy(&self, _: &Cell) -> Option<bool> {
         None
     }
@@ -48,38 +49,41 @@ pub trait FaultDomain: Debug + Sync {
     }
 
     /// The candidate subjects for a response that opens incidents without an alert. The default is the whole cluster.
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+    fn candidate_subjects(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
         vec![cell.build_subject(response.name.as_str(), Vec::new())]
     }
 
     /// Whether this component, such as etcd or the API servers, may be down. Its open incident inhibits other responses
     /// only while this is true.
-    fn is_in_question(&self, cell: &Cell) -> bool;
+    fn may_be_down(&self, cell: &Cell) -> bool;
 
     /// Whether a probe justifies a destructive repair. `None` if unknown.
-    fn confirms(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
+    fn justifies_destruction(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
 
     /// Whether a run's subject has recovered by itself, according to `probe` or else the last probe.
+    #[deprecated(note = "RENAME has_recovered")]
     fn is_back(&self, cell: &Cell, probe: Option<&Observation>, subject: &Subject) -> bool;
 
-    /// The guards for any repair of the subject. If `by_person` is true, omits the guards that are left to the operator
-    /// who approves the run.
+    /// The guards for any repair of the subject. If `approver_decides` is true, omits the guards that are left to the
+    /// operator who approves the run.
     fn guards(
         &self,
         cell: &Cell,
         subject: &Subject,
         limits: &Guards,
-        by_person: bool,
+        approver_decides: bool,
     ) -> Vec<Guard>;
 
     /// The message for a run that is cancelled because its subject recovered.
+    #[deprecated(note = "RENAME recovery_message")]
     fn came_back(&self) -> &'static str;
 
     /// The subject's verdict and its reason, for display. For etcd, both are empty before the first probe.
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String);
 }
 
-/// The fault domain that a response is about.
+/// The logic for the repair component that a response is about.
+#[deprecated(note = "RENAME component_for")]
 pub fn domain_of(about: RepairComponent) -> &'static dyn FaultDomain {
     match about {
         RepairComponent::Etcd => &EtcdFaultDomain,
@@ -171,17 +175,17 @@ struct EtcdFaultDomain;
 impl FaultDomain for EtcdFaultDomain {
     fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
         // A single healthy voter may be the whole cluster, or all that a failed rebuild or join has left. It counts as
-        // healthy only if `is_whole` says that no other member is expected.
+        // healthy only if no other member is expected.
         let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
-        let is_whole = || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
-        cell.last_observation()?.judgement.is_fully_healthy(is_whole)
+        let expects_no_other_member = || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
+        cell.last_observation()?.judgement.is_fully_healthy(expects_no_other_member)
     }
 
     fn latest_failure(&self, cell: &Cell) -> Option<Time> {
         cell.probes.voter_stopped_at
     }
 
-    fn has_readings(&self, _: &Cell, _: &Subject) -> bool {
+    fn can_be_probed(&self, _: &Cell, _: &Subject) -> bool {
         true
     }
 
@@ -189,11 +193,11 @@ impl FaultDomain for EtcdFaultDomain {
         cell.inventory().has_etcd().then_some(cell.probes.last_known.is_some())
     }
 
-    fn is_in_question(&self, cell: &Cell) -> bool {
+    fn may_be_down(&self, cell: &Cell) -> bool {
         cell.last_observation().is_none_or(|probe| probe.judgement.is_quorum_absent_or_unknown())
     }
 
-    fn confirms(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
         let judgement = &probe?.judgement;
         match destroys {
             // Replacing a member needs a quorum of the others.
@@ -252,12 +256,12 @@ impl FaultDomain for NodeFaultDomain {
     }
 
     /// A deleted or excluded node is not repaired, so its incident closes when its alerts end.
-    fn has_readings(&self, cell: &Cell, subject: &Subject) -> bool {
+    fn can_be_probed(&self, cell: &Cell, subject: &Subject) -> bool {
         Self::subject_state(cell, subject)
             .is_some_and(|state| state.verdict != node::NodeVerdict::Excluded)
     }
 
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+    fn candidate_subjects(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
         let Some(label) = response.subject.iter().find(|label| *label != "cluster") else {
             return Vec::new();
         };
@@ -272,12 +276,12 @@ impl FaultDomain for NodeFaultDomain {
     }
 
     /// One node's incident does not inhibit other responses.
-    fn is_in_question(&self, _: &Cell) -> bool {
+    fn may_be_down(&self, _: &Cell) -> bool {
         false
     }
 
     /// An etcd probe never justifies removing a node.
-    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
         None
     }
 
@@ -290,10 +294,10 @@ impl FaultDomain for NodeFaultDomain {
         cell: &Cell,
         subject: &Subject,
         limits: &Guards,
-        by_person: bool,
+        approver_decides: bool,
     ) -> Vec<Guard> {
         let name = subject.node().unwrap_or_default();
-        nodes::node_repair_guards(cell, name, limits.max_unhealthy_nodes, by_person)
+        nodes::node_repair_guards(cell, name, limits.max_unhealthy_nodes, approver_decides)
     }
 
     fn came_back(&self) -> &'static str {
@@ -325,16 +329,16 @@ impl FaultDomain for ApiServerFaultDomain {
         }
     }
 
-    fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
+    fn can_be_probed(&self, cell: &Cell, _: &Subject) -> bool {
         cell.inventory().kubernetes.is_some()
     }
 
-    fn is_in_question(&self, cell: &Cell) -> bool {
+    fn may_be_down(&self, cell: &Cell) -> bool {
         cell.last_nodes_observation().is_none_or(|seen| !seen.servers.is_answering())
     }
 
     /// An etcd probe never justifies removing an API server.
-    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
         None
     }
 
@@ -363,14 +367,14 @@ impl FaultDomain for ApiServerFaultDomain {
         };
         let down = servers.servers.iter().filter(|one| !is_up(one.status));
         let down = down.filter_map(|one| one.host.as_ref());
-        let kept = down
+        let not_restarted = down
             .filter(|host| nodes.as_ref().is_some_and(|all| all.is_host_handled_externally(host)));
-        let kept = kept.map(|host| {
+        let not_restarted = not_restarted.map(|host| {
             format!(
                 "the node on {host} is cordoned or under maintenance, so its API server is not restarted"
             )
         });
-        let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(kept).collect();
+        let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(not_restarted).collect();
         (servers.verdict.label().into(), reasons.join("; "))
     }
 }
@@ -395,17 +399,17 @@ impl FaultDomain for NetworkFaultDomain {
         (ready > counts.values().sum()).then_some(true)
     }
 
-    fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
+    fn can_be_probed(&self, cell: &Cell, _: &Subject) -> bool {
         cell.inventory().kubernetes.is_some()
     }
 
     /// A network incident need not inhibit node repairs, because `max_unhealthy_nodes` already blocks them while many
     /// nodes are down.
-    fn is_in_question(&self, _: &Cell) -> bool {
+    fn may_be_down(&self, _: &Cell) -> bool {
         false
     }
 
-    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
         None
     }
 

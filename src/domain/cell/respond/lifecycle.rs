@@ -41,15 +41,15 @@ impl IncidentHandler<'_> {
         self.end_runs_blocking_repairs();
         self.open_alerted_incidents();
         if !is_shallow {
-            self.open_triggered_incidents(false);
+            self.open_triggered_incidents(/* after_node_probe */ false);
         }
-        self.sample_open_incidents(false);
+        self.sample_open_incidents(/* uses_node_probes */ false);
         self.draft.observer().schedule_incident_probe(began);
     }
 
-    /// Evaluates open incidents against the last probe: those that depend on node probes if `of_nodes` is true, and
-    /// otherwise those that depend on etcd probes.
-    pub(in crate::cell) fn sample_open_incidents(&mut self, of_nodes: bool) {
+    /// Evaluates open incidents against the last probe: those that depend on node probes if `uses_node_probes` is true,
+    /// and otherwise those that depend on etcd probes.
+    pub(in crate::cell) fn sample_open_incidents(&mut self, uses_node_probes: bool) {
         for id in self.open_incident_ids() {
             let Some(subject) = self.draft.incident(id).map(|incident| incident.subject.clone())
             else {
@@ -60,7 +60,7 @@ impl IncidentHandler<'_> {
                 continue;
             };
             if !response.about.uses_custom_evidence()
-                && self.draft.cell.is_sampled_by_node_probes(response.about) == of_nodes
+                && self.draft.cell.is_sampled_by_node_probes(response.about) == uses_node_probes
             {
                 self.sample_incident(id, &subject, &response);
             }
@@ -76,7 +76,7 @@ impl IncidentHandler<'_> {
         subject: &Subject,
         response: &Response,
     ) {
-        let of_nodes = self.draft.cell.is_sampled_by_node_probes(response.about);
+        let uses_node_probes = self.draft.cell.is_sampled_by_node_probes(response.about);
         let (confirms, healthy) = self.evaluate_confirm_and_health(subject, response);
         // A user's own alert counts as unhealthy while it fires, so ask its queries whether there really is a fault.
         let is_refuted = response.about.uses_custom_evidence() && confirms == Ok(false);
@@ -90,7 +90,7 @@ impl IncidentHandler<'_> {
         // The grace period completes only when a probe confirms the fault at or after its end, so schedule one for
         // then.
         let ends = streaks.confirming.grace_end(&response.grace);
-        if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.draft.now) {
+        if let Some(ends) = ends.filter(|ends| uses_node_probes && *ends > self.draft.now) {
             self.draft.cell.probes.nodes.due = self.draft.cell.probes.nodes.due.min(ends);
         }
         self.draft.cell.streaks.insert_mut(id, streaks);
@@ -119,18 +119,18 @@ impl IncidentHandler<'_> {
     /// decides what to do about it.
     fn advance_after_sample(&mut self, id: IncidentId, response: &Response) {
         let Some(incident) = self.draft.incident(id) else { return };
-        let complete =
+        let is_grace_complete =
             self.draft.cell.streaks_of(id).confirming.is_complete(self.draft.now, &response.grace);
         let (verdict, text) =
             domain_of(response.about).verdict(&self.draft.cell, &incident.subject);
-        if complete && incident.confirmed_at.is_none() {
+        if is_grace_complete && incident.confirmed_at.is_none() {
             let event = IncidentEvent::IncidentConfirmed { verdict, text };
             self.write_incident_event(id, event);
-        } else if !complete && incident.confirmed_at.is_some() && !incident.is_repairing() {
+        } else if !is_grace_complete && incident.confirmed_at.is_some() && !incident.is_repairing() {
             self.write_incident_event(id, IncidentEvent::IncidentContradicted { verdict });
         }
-        let is_blocked = self.update_quarantine(id, response);
-        if is_blocked || !self.close_if_resolved(id, response) {
+        let is_in_quarantine = self.update_quarantine(id, response);
+        if is_in_quarantine || !self.close_if_resolved(id, response) {
             self.decide(id, None);
         }
     }
@@ -145,14 +145,14 @@ impl IncidentHandler<'_> {
             self.close_incident(id, IncidentOutcome::Deleted, None);
             return true;
         }
-        let is_well =
+        let is_healthy =
             self.draft.cell.streaks_of(id).healthy.is_complete(self.draft.now, &response.grace);
-        let has_no_signals = self.has_no_signals(&incident.subject, response);
-        if !is_well && !has_no_signals {
+        let has_no_alerts_or_probes = self.has_no_alerts_or_probes(&incident.subject, response);
+        if !is_healthy && !has_no_alerts_or_probes {
             return false;
         }
         let outcome =
-            if is_well { self.outcome_if_healthy(incident) } else { IncidentOutcome::NotConfirmed };
+            if is_healthy { self.outcome_if_healthy(incident) } else { IncidentOutcome::NotConfirmed };
         let outcome = if is_deleted
             && matches!(outcome, IncidentOutcome::RecoveredByItself | IncidentOutcome::NotConfirmed)
         {
@@ -175,11 +175,11 @@ impl IncidentHandler<'_> {
         }
         // Give no advice on missing voters while a repair is open. It may still be adding them, and an operator who
         // followed the advice would interfere with it.
-        let is_unattended =
+        let has_no_open_repair =
             self.draft.cell.state.control_plane_run().is_none_or(|run| run.plan.is_routine());
         let why = self
             .missing_voters_advice()
-            .filter(|_| is_well && is_unattended && !response.about.uses_custom_evidence());
+            .filter(|_| is_healthy && has_no_open_repair && !response.about.uses_custom_evidence());
         self.close_incident(id, outcome, why);
         true
     }
@@ -243,7 +243,7 @@ impl IncidentHandler<'_> {
         outcome: IncidentOutcome,
         why: Option<String>,
     ) {
-        self.end_attempt(id);
+        self.end_ladder_pass(id);
         self.write_incident_event(id, IncidentEvent::IncidentClosed { outcome, why });
         self.draft.cell.streaks.remove_mut(&id);
         self.draft.cell.queue.remove_incident(id);
@@ -259,10 +259,10 @@ impl IncidentHandler<'_> {
     }
 
     /// Whether the subject has no firing or recently resolved alert, and no probe could show that it is healthy.
-    fn has_no_signals(&self, subject: &Subject, response: &Response) -> bool {
+    fn has_no_alerts_or_probes(&self, subject: &Subject, response: &Response) -> bool {
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);
-        let silent = signals.iter().all(|s| s.firing + s.silenced + s.resolved == 0);
-        silent && !domain_of(response.about).has_readings(&self.draft.cell, subject)
+        let has_no_alerts = signals.iter().all(|s| s.firing + s.silenced + s.resolved == 0);
+        has_no_alerts && !domain_of(response.about).can_be_probed(&self.draft.cell, subject)
     }
 
     /// Journals an incident event.

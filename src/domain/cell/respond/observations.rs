@@ -31,48 +31,48 @@ impl IncidentHandler<'_> {
         about: RepairComponent,
         healthy: Option<bool>,
     ) -> Option<SubjectObservation> {
-        let (cell, domain) = (&self.draft.cell, domain_of(about));
+        let (cell, component) = (&self.draft.cell, domain_of(about));
         let incident = self.draft.incident(id)?;
         let (subject, before) = (&incident.subject, incident.milestones.condition());
         let etcd = cell.last_observation().filter(|_| about == RepairComponent::Etcd);
-        let blocked = etcd.map(|probe| &probe.judgement).filter(|it| are_writes_blocked(it));
+        let write_blocked = etcd.map(|probe| &probe.judgement).filter(|it| are_writes_blocked(it));
         let condition = match healthy {
             Some(true) => SubjectCondition::Healthy,
-            Some(false) if blocked.is_some() || domain.is_in_question(cell) => {
+            Some(false) if write_blocked.is_some() || component.may_be_down(cell) => {
                 SubjectCondition::Down
             }
             Some(false) => SubjectCondition::Unhealthy,
             // A single voter ends an outage, even if it is unknown whether other members are expected.
             None if before == Some(SubjectCondition::Down)
-                && domain.is_back(cell, None, subject) =>
+                && component.is_back(cell, None, subject) =>
             {
                 SubjectCondition::Unhealthy
             }
             None => return None,
         };
-        let (verdict, text) = domain.verdict(cell, subject);
-        let label = if blocked.is_some() { WRITES_BLOCKED } else { verdict.as_str() };
+        let (verdict, text) = component.verdict(cell, subject);
+        let label = if write_blocked.is_some() { WRITES_BLOCKED } else { verdict.as_str() };
         if verdict == "unknown" || !incident.milestones.is_change(condition, label) {
             return None;
         }
         // Probes usually see a failure before its alert arrives, so the first observation comes from the health record.
-        let target = RunSubject { response: None, subject: subject.clone(), about };
-        let known = target
+        let run_subject = RunSubject { response: None, subject: subject.clone(), about };
+        let health_record = run_subject
             .health_record(cell)
             .filter(|unhealthy| before.is_none() && unhealthy.current.verdict == verdict);
         // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
-        let known = known.filter(|_| blocked.is_none_or(do_all_voters_follow));
+        let health_record = health_record.filter(|_| write_blocked.is_none_or(do_all_voters_follow));
         let since =
-            known.map_or(self.draft.now, |unhealthy| unhealthy.changed.unwrap_or(unhealthy.since));
+            health_record.map_or(self.draft.now, |unhealthy| unhealthy.changed.unwrap_or(unhealthy.since));
         let lacks_quorum =
-            etcd.is_some() && blocked.is_none() && condition == SubjectCondition::Down;
-        let last_read = cell.probes.last_known.as_ref().map(|row| row.voters.began);
+            etcd.is_some() && write_blocked.is_none() && condition == SubjectCondition::Down;
+        let last_read = cell.probes.last_known.as_ref().map(|last_known| last_known.voters.began);
         Some(SubjectObservation {
             condition,
             verdict: label.to_owned(),
-            text: known.map_or(text, |unhealthy| unhealthy.current.why.clone()),
+            text: health_record.map_or(text, |unhealthy| unhealthy.current.why.clone()),
             since,
-            unhealthy_since: known.map(|unhealthy| unhealthy.since).filter(|at| *at < since),
+            unhealthy_since: health_record.map(|unhealthy| unhealthy.since).filter(|at| *at < since),
             last_quorum_at: last_read.filter(|at| lacks_quorum && *at <= since),
         })
     }

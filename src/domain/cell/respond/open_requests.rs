@@ -17,7 +17,7 @@ use crate::{
 
 impl Cell {
     /// The incident's only open run, if it waits for approval and holds no lock.
-    pub(super) fn idle_request(&self, incident: &Incident) -> Option<&Run> {
+    pub(super) fn run_awaiting_approval_without_locks(&self, incident: &Incident) -> Option<&Run> {
         let mut open = incident.open_runs();
         let run = self.state.runs.get(&open.next()?.0)?;
         (open.next().is_none() && run.awaits_approval_before_changes() && !self.holds_locks(run))
@@ -27,7 +27,7 @@ impl Cell {
 
 impl IncidentHandler<'_> {
     /// Whether a rung may run although a later one of its incident waits for approval.
-    pub(super) fn runs_beside_request(
+    pub(super) fn may_run_beside_request(
         &self,
         id: IncidentId,
         (index, rung): (usize, &Rung),
@@ -50,7 +50,7 @@ impl IncidentHandler<'_> {
         }
         let (rung, decision) = self.decision_for(id, response);
         let due =
-            rung.filter(|(index, rung)| self.runs_beside_request(id, (*index, rung), &decision));
+            rung.filter(|(index, rung)| self.may_run_beside_request(id, (*index, rung), &decision));
         let Some((index, rung)) = due else { return self.draft.cell.queue.remove_incident(id) };
         if self.keep_queued(id, index) {
             return;

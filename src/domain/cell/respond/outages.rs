@@ -70,8 +70,9 @@ impl Cell {
         groups
     }
 
-    /// Whether the last probe confirmed the incident's fault.
-    fn is_fault_present(&self, incident: &Incident, response: &Response) -> bool {
+    /// Whether the incident has an unbroken streak of samples that confirm its fault, even if the grace period has not
+    /// ended.
+    fn has_confirming_streak(&self, incident: &Incident, response: &Response) -> bool {
         self.streaks_of(incident.id).confirming.grace_end(&response.grace).is_some()
     }
 
@@ -86,12 +87,12 @@ impl Cell {
                 let is_in_quarantine =
                     response.quarantine.is_some() && incident.quarantine != QuarantineState::No;
                 let is_inhibiting =
-                    !response.inhibits.is_empty() && domain_of(response.about).is_in_question(self);
+                    !response.inhibits.is_empty() && domain_of(response.about).may_be_down(self);
                 matches!(response.about, RepairComponent::Etcd | RepairComponent::Api)
                     && (incident.confirmed_at.is_some()
                         || is_in_quarantine
                         || is_inhibiting
-                        || self.is_fault_present(incident, response))
+                        || self.has_confirming_streak(incident, response))
             })
             .collect();
         causes.sort_by_key(|(one, response)| {
@@ -104,24 +105,25 @@ impl Cell {
     /// member that went down with the incident's host.
     fn explains(
         &self,
-        cause: (&Incident, &Response),
+        (cause, cause_response): (&Incident, &Response),
         (incident, response): (&Incident, &Response),
         now: Time,
     ) -> bool {
         let shares_alert = || {
-            let theirs = self.signals.alerts_of(&cause.0.subject);
+            let theirs = self.signals.alerts_of(&cause.subject);
             let own = self.signals.alerts_of(&incident.subject);
             own.iter().any(|alert| theirs.iter().any(|other| other.id == alert.id))
         };
-        let is_unconfirmed = !incident.was_confirmed && !self.is_fault_present(incident, response);
+        let is_unconfirmed = !incident.was_confirmed && !self.has_confirming_streak(incident, response);
         let is_member_fault =
-            cause.1.about == RepairComponent::Etcd && cause.0.subject.labels.is_empty();
-        inhibition_by(self, cause.0, &response.name, now).is_some()
+            cause_response.about == RepairComponent::Etcd && cause.subject.labels.is_empty();
+        inhibition_by(self, cause, &response.name, now).is_some()
             || (is_unconfirmed && shares_alert())
             || (is_member_fault && self.is_on_down_members_host(incident, response))
     }
 
-    /// Whether the incident's node, or every API server that is not ready, is on the host of an etcd member that is down.
+    /// Whether the incident's node, or every API server that is not ready, is on the host of an etcd member that is
+    /// down.
     fn is_on_down_members_host(&self, incident: &Incident, response: &Response) -> bool {
         let members =
             self.last_observation().into_iter().flat_map(|probe| probe.judgement.members.values());
@@ -157,12 +159,12 @@ impl Cell {
     fn changed_causes(&self, now: Time) -> Vec<(IncidentId, Option<IncidentId>)> {
         // Only an earlier cause can explain a later one, and a symptom explains nothing. So there are no chains.
         let (mut roots, mut explained) = (Vec::new(), BTreeMap::new());
-        for candidate in self.possible_causes() {
+        for candidate @ (incident, _) in self.possible_causes() {
             let root = roots
                 .iter()
                 .find(|root| self.explains(**root, candidate, now))
-                .map(|root| root.0.id);
-            explained.insert(candidate.0.id, root);
+                .map(|(root, _)| root.id);
+            explained.insert(incident.id, root);
             roots.extend(root.is_none().then_some(candidate));
         }
         let changed = self.state.open_incidents().filter_map(|incident| {
@@ -171,10 +173,10 @@ impl Cell {
                 roots
                     .iter()
                     .find(|root| self.explains(**root, (incident, response), now))
-                    .map(|root| root.0.id)
+                    .map(|(root, _)| root.id)
             });
             let is_independent =
-                explained.contains_key(&incident.id) || self.is_fault_present(incident, response);
+                explained.contains_key(&incident.id) || self.has_confirming_streak(incident, response);
             (cause != incident.cause && (cause.is_some() || is_independent))
                 .then_some((incident.id, cause))
         });

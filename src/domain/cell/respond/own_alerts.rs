@@ -1,4 +1,4 @@
-//! The fault domain of `host` and `custom` responses, whose only evidence is their alerts and queries.
+//! The repair component of `host` and `custom` responses, whose only evidence is their alerts and queries.
 
 use super::{
     fault::FaultDomain,
@@ -37,16 +37,17 @@ impl FaultDomain for CustomAlertDomain {
         None
     }
 
-    fn has_readings(&self, _: &Cell, _: &Subject) -> bool {
+    /// True, because the alerts stand in for a probe: the subject counts as healthy once they end.
+    fn can_be_probed(&self, _: &Cell, _: &Subject) -> bool {
         true
     }
 
-    fn is_in_question(&self, _: &Cell) -> bool {
+    fn may_be_down(&self, _: &Cell) -> bool {
         false
     }
 
     /// An alert never justifies destroying an etcd member or its data.
-    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
         None
     }
 
@@ -218,13 +219,13 @@ impl Cell {
         let Some(incident) = self.state.open_incident_for(subject) else {
             return Some(format!("{} has no open incident for {name}.", response.name));
         };
-        let sample = assess_last_sample(self, subject);
-        if let (Some((Some(true), why)), Some(summary)) = (&sample, self.alert_summary(subject)) {
+        let assessment = assess_last_sample(self, subject);
+        if let (Some((Some(true), why)), Some(summary)) = (&assessment, self.alert_summary(subject)) {
             let reading =
                 if why == ALERT_ONLY_EVIDENCE { String::new() } else { format!(", {why}") };
             return Some(format!("{summary}: {name}{reading}."));
         }
-        let state = match sample {
+        let state = match assessment {
             None => "has not been checked yet".to_owned(),
             Some((Some(true), why)) if why == ALERT_ONLY_EVIDENCE => "is firing".to_owned(),
             Some((Some(true), why)) => format!("is firing: {why}"),

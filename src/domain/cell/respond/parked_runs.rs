@@ -49,14 +49,14 @@ impl Cell {
             return None;
         }
         let (id, cluster) = (run.id.short(), self.name());
-        let given_up = if run.past_return.is_none() {
+        let abandon_effect = if run.past_return.is_none() {
             "to roll it back"
         } else {
             "to end it after its cleanup steps"
         };
         Some(format!(
             "{cluster} has no quorum, and cannot be repaired while {id} is parked. Run `quorate abandon {id} --reason \
-             '…'` {given_up}, or `quorate resume {id} --reason '…'` to continue it."
+             '…'` {abandon_effect}, or `quorate resume {id} --reason '…'` to continue it."
         ))
     }
 
@@ -75,34 +75,34 @@ impl Cell {
         {
             return false;
         }
-        let left = parking::pending_cleanup_entries(run);
-        let mut joins = false;
-        for (path, row, traits) in started_mutating_steps(run) {
-            let is_open = !matches!(
-                row.stage,
+        let pending_cleanup = parking::pending_cleanup_entries(run);
+        let mut works_on_non_voter = false;
+        for (path, step_run, traits) in started_mutating_steps(run) {
+            let is_unfinished = !matches!(
+                step_run.stage,
                 StepStatus::Done { .. } | StepStatus::Disproved | StepStatus::Skipped
-            ) || left.iter().any(|(key, _)| key.step == *path);
-            let is_listed = self.probes.last_known.as_deref().is_some_and(|list| list.at >= row.at);
-            match traits.member_argument(&row.args) {
+            ) || pending_cleanup.iter().any(|(key, _)| key.step == *path);
+            let was_list_read_since = self.probes.last_known.as_deref().is_some_and(|list| list.at >= step_run.at);
+            match traits.member_argument(&step_run.args) {
                 Some(member) if !counts_as_voter(run, probe, member) => {
-                    joins |= is_open || run.unwind.is_none();
+                    works_on_non_voter |= is_unfinished || run.unwind.is_none();
                 }
                 // A change that names no member may have promoted a learner. Until the member list is read again, it is
                 // unknown which members are voters.
-                None if !traits.is_final && !is_listed => return false,
-                Some(_) | None if is_open => return false,
+                None if !traits.is_final && !was_list_read_since => return false,
+                Some(_) | None if is_unfinished => return false,
                 Some(_) | None => {}
             }
         }
-        joins
+        works_on_non_voter
     }
 }
 
 /// The started steps that change the cluster.
 fn started_mutating_steps(run: &Run) -> impl Iterator<Item = (&Path, &StepRun, &ActionTraits)> {
-    run.steps.iter().filter_map(|(path, row)| {
+    run.steps.iter().filter_map(|(path, step_run)| {
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-        (row.started && call.traits.changes.affects_cluster()).then_some((path, row, &call.traits))
+        (step_run.started && call.traits.changes.affects_cluster()).then_some((path, step_run, &call.traits))
     })
 }
 
@@ -111,10 +111,10 @@ fn started_mutating_steps(run: &Run) -> impl Iterator<Item = (&Path, &StepRun, &
 fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
     let Some(state) = probe.judgement.members.get(member) else { return true };
     let is_removed = state.id.is_some_and(|id| {
-        started_mutating_steps(run).any(|(_, row, traits)| {
+        started_mutating_steps(run).any(|(_, step_run, traits)| {
             traits.is_final
-                && row.output().is_some()
-                && row.args["id"].as_str().and_then(EtcdId::parse) == Some(id)
+                && step_run.output().is_some()
+                && step_run.args["id"].as_str().and_then(EtcdId::parse) == Some(id)
         })
     });
     state.voter && !is_removed
@@ -123,7 +123,7 @@ fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
 /// Whether a parked run can be rolled back without an operator's check.
 fn may_roll_back_automatically(run: &Run) -> bool {
     // Only an operator can tell the outcome of a step in doubt.
-    let mut stages = run.steps.values().chain(run.entries.values()).map(|row| &row.stage);
+    let mut stages = run.steps.values().chain(run.entries.values()).map(|step_run| &step_run.stage);
     run.parked.is_some()
         && !stages.any(|stage| matches!(stage, StepStatus::Doubted { .. }))
         && (run.unwind.is_none() || is_stuck_only_on_start(run))
@@ -132,11 +132,11 @@ fn may_roll_back_automatically(run: &Run) -> bool {
 /// Whether the rollback is stuck only on starting a member. Abandoning it leaves that member down with its data, as
 /// after a crash.
 fn is_stuck_only_on_start(run: &Run) -> bool {
-    let left = parking::pending_cleanup_entries(run);
+    let pending_cleanup = parking::pending_cleanup_entries(run);
     run.plan.destroys == DestructionLevel::Nothing
         && run.unwind.as_ref().is_some_and(|unwind| !unwind.is_abandoned())
-        && !left.is_empty()
-        && left.iter().all(|(_, entry)| entry.call.traits.releases)
+        && !pending_cleanup.is_empty()
+        && pending_cleanup.iter().all(|(_, entry)| entry.call.traits.releases)
 }
 
 impl IncidentHandler<'_> {
@@ -173,7 +173,7 @@ impl IncidentHandler<'_> {
             run.is_active()
                 && run.past_return.is_some()
                 && run.unwind.is_none()
-                && run.steps.values().all(|row| row.stage != StepStatus::Started)
+                && run.steps.values().all(|step_run| step_run.stage != StepStatus::Started)
                 && cell.subject_of_run(run).about.is_of_kubernetes()
                 && cell.blocks_quorum_repair(run)
                 && !touches_etcd(cell, run)
@@ -217,8 +217,8 @@ impl IncidentHandler<'_> {
         }) else {
             return;
         };
-        let answers = run.incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
-        if answers.is_none_or(|response| {
+        let run_response = run.incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        if run_response.is_none_or(|response| {
             inhibition_reason(&self.draft.cell, response, self.draft.now).is_none()
         }) && self.draft.cell.preemption_reason(run, self.draft.now).is_none()
         {

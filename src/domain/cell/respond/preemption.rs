@@ -92,13 +92,13 @@ pub(in crate::cell) fn touches_etcd(cell: &Cell, run: &Run) -> bool {
     if cell.is_unrelated_to_etcd(run) {
         return false;
     }
-    run.steps.iter().filter(|(_, row)| row.started).any(|(path, row)| {
+    run.steps.iter().filter(|(_, step_run)| step_run.started).any(|(path, step_run)| {
         let Some(StepKind::Action(action)) = run.plan.step(path).map(|step| &step.kind) else {
             return false;
         };
         match action.traits.changes {
             ChangeScope::Data | ChangeScope::Membership | ChangeScope::Store => true,
-            ChangeScope::Service => action.traits.member_argument(&row.args).is_some(),
+            ChangeScope::Service => action.traits.member_argument(&step_run.args).is_some(),
             ChangeScope::Nothing | ChangeScope::OwnFiles | ChangeScope::Nodes => false,
         }
     })

@@ -40,23 +40,23 @@ pub(super) fn inhibition_by(
     name: &ResponseName,
     now: Time,
 ) -> Option<String> {
-    let other = cell
+    let inhibitor = cell
         .response(incident.subject.response.as_str())
-        .filter(|other| other.inhibits.contains(name))?;
-    let domain = domain_of(other.about);
-    if domain.is_in_question(cell) {
-        let (verdict, _) = domain.verdict(cell, &incident.subject);
+        .filter(|inhibitor| inhibitor.inhibits.contains(name))?;
+    let component = domain_of(inhibitor.about);
+    if component.may_be_down(cell) {
+        let (verdict, _) = component.verdict(cell, &incident.subject);
         return Some(format!(
             "The response {} takes priority while its verdict is {verdict}.",
-            other.name
+            inhibitor.name
         ));
     }
-    let own = cell.response(name.as_str())?;
-    is_blocked_by_quarantine(cell, incident, (other, own), now).then(|| {
+    let inhibited = cell.response(name.as_str())?;
+    is_blocked_by_quarantine(cell, incident, (inhibitor, inhibited), now).then(|| {
         format!(
             "Node status may be stale after the outage that {} confirmed. Repairs wait until each node has reported \
              again (`quarantine`).",
-            other.name
+            inhibitor.name
         )
     })
 }
@@ -65,11 +65,11 @@ pub(super) fn inhibition_by(
 fn is_blocked_by_quarantine(
     cell: &Cell,
     incident: &Incident,
-    (other, held): (&Response, &Response),
+    (inhibitor, inhibited): (&Response, &Response),
     now: Time,
 ) -> bool {
-    let Some(rule) = quarantine_rule(cell, other) else { return false };
-    match (incident.quarantine, held.about) {
+    let Some(rule) = quarantine_rule(cell, inhibitor) else { return false };
+    match (incident.quarantine, inhibited.about) {
         (QuarantineState::No, _)
         | (_, RepairComponent::Etcd | RepairComponent::Host | RepairComponent::Custom) => false,
         // After a recovery, inhibition normally lasts until the nodes report, which they cannot do while the API
@@ -97,16 +97,16 @@ impl IncidentHandler<'_> {
     pub(super) fn update_quarantine(&mut self, id: IncidentId, response: &Response) -> bool {
         let Some(rule) = quarantine_rule(&self.draft.cell, response) else { return false };
         let Some(incident) = self.draft.incident(id) else { return false };
-        let is_in_question = domain_of(response.about).is_in_question(&self.draft.cell);
-        let is_over = !is_in_question && !incident.is_repairing();
+        let may_be_down = domain_of(response.about).may_be_down(&self.draft.cell);
+        let is_outage_over = !may_be_down && !incident.is_repairing();
         match incident.quarantine {
             QuarantineState::No | QuarantineState::Since(_)
-                if is_in_question && incident.confirmed_at.is_some() =>
+                if may_be_down && incident.confirmed_at.is_some() =>
             {
                 self.write_incident_event(id, IncidentEvent::QuarantineDue);
             }
             QuarantineState::No => return false,
-            QuarantineState::Due if is_over => {
+            QuarantineState::Due if is_outage_over => {
                 self.write_incident_event(id, IncidentEvent::QuarantineBegan);
             }
             QuarantineState::Due => {}

@@ -16,7 +16,7 @@ use crate::{
         Cell,
         admit::{
             decision::decide,
-            guards::{decision_with_conflict, judge_manual_run},
+            guards::{decision_with_conflict, with_manual_run_facts},
             policy::Trigger,
         },
         respond::variables::response_bindings,
@@ -129,7 +129,7 @@ impl Cell {
         if mode == Mode::Propose && self.would_skip_every_member(&run_subject, &plan, now) {
             return None;
         }
-        let decision = judge_manual_run(self, (playbook, &plan, &run_subject), &[], now, decide);
+        let decision = with_manual_run_facts(self, (playbook, &plan, &run_subject), &[], now, decide);
         (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
     }
 
@@ -154,13 +154,13 @@ impl IncidentHandler<'_> {
         let cell = &self.draft.cell;
         let needs_quorum = cell.inventory().has_etcd();
         // Behind a load balancer, no probe ever shows a quorum, but a backup can still work.
-        let is_unseen = cell.inventory().etcd.discovery.is_some()
+        let has_never_seen_quorum = cell.inventory().etcd.discovery.is_some()
             && !cell.inventory().etcd.members.is_empty()
             && cell.probes.last_known.is_none();
         let probe = cell.last_observation().filter(|probe| {
             !needs_quorum
                 || probe.judgement.has_quorum()
-                || (is_unseen && probe.judgement.members.values().all(|one| one.follows.is_none()))
+                || (has_never_seen_quorum && probe.judgement.members.values().all(|one| one.follows.is_none()))
         });
         let Some(probe) = probe else { return };
         if cell.is_stopping

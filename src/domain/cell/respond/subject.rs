@@ -34,7 +34,7 @@ pub(in crate::cell) struct RunSubject<'c> {
     pub(in crate::cell) response: Option<&'c Arc<Response>>,
     /// The cluster or node under repair.
     pub(in crate::cell) subject: Subject,
-    /// Its fault domain.
+    /// Its repair component.
     pub(in crate::cell) about: RepairComponent,
 }
 
@@ -43,7 +43,8 @@ impl<'c> RunSubject<'c> {
         Self { response: Some(response), subject, about: response.about }
     }
 
-    /// The subject's fault domain.
+    /// The logic for the subject's repair component.
+    #[deprecated(note = "RENAME component")]
     pub(in crate::cell) fn fault_domain(&self) -> &'static dyn FaultDomain {
         domain_of(self.about)
     }
@@ -70,13 +71,13 @@ impl<'c> RunSubject<'c> {
         rungs.any(|rung| rung.playbook == plan.playbook && rung.is_diagnostic)
     }
 
-    /// The guards specific to the kind of subject, such as etcd or a node. If `by_person` is true, omits the guards
-    /// that are left to the operator who approves the run.
-    pub(in crate::cell) fn fault_domain_guards(&self, cell: &Cell, by_person: bool) -> Vec<Guard> {
-        self.fault_domain().guards(cell, &self.subject, &self.guard_settings(), by_person)
+    /// The guards specific to the kind of subject, such as etcd or a node. If `approver_decides` is true, omits the
+    /// guards that are left to the operator who approves the run.
+    pub(in crate::cell) fn component_guards(&self, cell: &Cell, approver_decides: bool) -> Vec<Guard> {
+        self.fault_domain().guards(cell, &self.subject, &self.guard_settings(), approver_decides)
     }
 
-    /// The fault domain's guards for a run in progress. If `is_weighed`, omits those that an approver has decided.
+    /// The repair component's guards for a run in progress. If `is_approved`, omits those that an approver has decided.
     ///
     /// An approval always waives the limit on unhealthy nodes. It waives another guard's objection only if the request
     /// showed that objection, and never waives the etcd health guard. After the run's first change, the guard that
@@ -85,20 +86,20 @@ impl<'c> RunSubject<'c> {
         &self,
         cell: &Cell,
         run: &Run,
-        is_weighed: bool,
+        is_approved: bool,
     ) -> Vec<Guard> {
-        let is_change = |row: &StepRun| matches!(row.stage, StepStatus::Done { changed: true, .. });
-        let has_begun = run.non_notification_steps().any(is_change);
+        let is_change = |step_run: &StepRun| matches!(step_run.stage, StepStatus::Done { changed: true, .. });
+        let has_made_change = run.non_notification_steps().any(is_change);
         let was_shown =
             |objection: &_| run.ask.as_ref().is_some_and(|(_, ask)| ask.shows(objection));
-        let mut guards = self.fault_domain_guards(cell, false);
+        let mut guards = self.component_guards(cell, /* approver_decides */ false);
         guards.retain(|guard| {
-            if has_begun && matches!(guard, Guard::LeftAlone(_)) {
+            if has_made_change && matches!(guard, Guard::LeftAlone(_)) {
                 return false;
             }
-            let is_news =
+            let has_unshown_objection =
                 run.approval.is_some() && guard.node_objection().is_some_and(|it| !was_shown(it));
-            !is_weighed || is_news || matches!(guard, Guard::Etcd(_))
+            !is_approved || has_unshown_objection || matches!(guard, Guard::Etcd(_))
         });
         guards
     }
@@ -123,7 +124,7 @@ impl<'c> RunSubject<'c> {
 
     /// The subject's state as one line of an approval request. `None` for etcd, which has its own lines.
     pub(in crate::cell) fn evidence_line(&self, cell: &Cell) -> Option<String> {
-        let whole = match self.about {
+        let component_name = match self.about {
             RepairComponent::Etcd => return None,
             RepairComponent::Host | RepairComponent::Custom => {
                 return Some(cell.subject_name(self.about, &self.subject));
@@ -133,12 +134,12 @@ impl<'c> RunSubject<'c> {
         };
         let (verdict, why) = self.fault_domain().verdict(cell, &self.subject);
         let mut names = self.subject.labels.iter().map(|(label, name)| format!("{label} {name}"));
-        Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| whole.into())))
+        Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| component_name.into())))
     }
 }
 
 impl Cell {
-    /// Why a plan that would run unattended needs approval: the monitoring is down, a silence may hold its incident,
+    /// Why a plan that would run unattended needs approval: the monitoring is down, a silence may cover its alerts,
     /// its alert may be about another cluster, or it starts members that were stopped on purpose.
     pub(in crate::cell) fn reasons_to_ask(
         &self,
@@ -163,19 +164,19 @@ impl Cell {
     /// The subject of a manual plan. If several responses use its playbook, one whose fault is confirmed now is
     /// preferred. If no response uses the playbook, the subject comes from the plan's parameters.
     pub(in crate::cell) fn manual_plan_subject(&self, plan: &Plan, now: Time) -> RunSubject<'_> {
-        let leads = |response: &&Arc<Response>| {
+        let uses_playbook = |response: &&Arc<Response>| {
             response.ladder.iter().any(|rung| rung.playbook == plan.playbook)
         };
         // If several responses use the playbook, prefer the others to `host` and `custom` responses. Those have no etcd
         // or node guards, so choosing one would bypass them.
-        let (own, guarded): (Vec<_>, Vec<_>) = self
+        let (custom, guarded): (Vec<_>, Vec<_>) = self
             .setup
             .rules
             .responses
             .values()
-            .filter(leads)
+            .filter(uses_playbook)
             .partition(|one| one.about.uses_custom_evidence());
-        let responses = if guarded.is_empty() { own } else { guarded };
+        let responses = if guarded.is_empty() { custom } else { guarded };
         let mut all = responses.into_iter().map(|response| {
             RunSubject::for_response(
                 response,
@@ -186,13 +187,13 @@ impl Cell {
             )
         });
         let Some(first) = all.next() else { return self.subject_from_plan_nodes(plan) };
-        let is_called_for = |run_subject: &RunSubject<'_>| {
+        let is_confirmed = |run_subject: &RunSubject<'_>| {
             let response = run_subject.response.filter(|response| {
                 self.is_fault_confirmed(response, &run_subject.subject, None, now)
             });
             response.is_some()
         };
-        if is_called_for(&first) { first } else { all.find(is_called_for).unwrap_or(first) }
+        if is_confirmed(&first) { first } else { all.find(is_confirmed).unwrap_or(first) }
     }
 
     /// The subject of a plan that belongs to no response.
@@ -226,9 +227,9 @@ impl Cell {
     /// A run's response and subject. For a manual run, this is the response that would have started it.
     pub fn run_response_and_subject(&self, run: &Run) -> Option<(&Arc<Response>, Subject)> {
         let Some(incident) = run.incident else {
-            let ordered = run.plan.ordered.as_ref()?;
-            let response = self.response(ordered.response.as_ref()?.as_str())?;
-            let subject = self.build_subject(response.name.as_str(), ordered.labels.clone());
+            let settings = run.plan.ordered.as_ref()?;
+            let response = self.response(settings.response.as_ref()?.as_str())?;
+            let subject = self.build_subject(response.name.as_str(), settings.labels.clone());
             return Some((response, subject));
         };
         let subject = self.state.incidents.get(&incident)?.subject.clone();

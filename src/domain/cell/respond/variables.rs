@@ -46,8 +46,8 @@ pub fn response_bindings(
     if let Some(probe) = cell.last_observation() {
         add_etcd_variables(&mut values, probe);
         let grace = cell.response(subject.response.as_str()).map(|response| response.grace.r#for);
-        let away = cell.probes.voters_absent_for(grace.unwrap_or_default(), now);
-        values.insert("away".into(), Value::list(away.map(Value::str).collect()));
+        let absent_voters = cell.probes.voters_absent_for(grace.unwrap_or_default(), now);
+        values.insert("away".into(), Value::list(absent_voters.map(Value::str).collect()));
         let removed = cell.removed_members(&probe.judgement).map(|name| Value::str(name.as_str()));
         let response = cell.response(subject.response.as_str());
         let is_of_etcd = response.is_some_and(|response| response.about == RepairComponent::Etcd);
@@ -74,7 +74,7 @@ pub fn response_bindings(
 /// The variable `cluster`.
 pub(in crate::cell) fn cluster_variable(cell: &Cell) -> Value {
     match &cell.cached_cluster_variable {
-        Some((entry, value)) if Arc::ptr_eq(entry, cell.inventory()) => value.clone(),
+        Some((cached_for, value)) if Arc::ptr_eq(cached_for, cell.inventory()) => value.clone(),
         Some(_) | None => bindings::cluster_value(cell.inventory()),
     }
 }

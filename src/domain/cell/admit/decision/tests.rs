@@ -32,7 +32,7 @@ fn passing_guards() -> Vec<Guard> {
         Guard::Voter(Ok(())),
         Guard::Version(Ok(())),
         Guard::Capability(Ok(())),
-        Guard::Survivor { is_there: true },
+        Guard::Survivor { exists: true },
         Guard::Permanence { may_return: Vec::new() },
         Guard::LossBudget(Ok(())),
         Guard::LossOpen(None),
@@ -54,7 +54,7 @@ fn blocking_guards() -> Vec<(Guard, &'static str, Reason)> {
         (Guard::Voter(objects()), "ask", Reason::Budget),
         (Guard::Version(Err("3.4".into())), "skip", Reason::Version),
         (Guard::Capability(Err("no etcdutl".into())), "skip", Reason::Capability),
-        (Guard::Survivor { is_there: false }, "escalate", Reason::NoSurvivor),
+        (Guard::Survivor { exists: false }, "escalate", Reason::NoSurvivor),
         (Guard::Permanence { may_return: vec!["m2: stopped".into()] }, "ask", Reason::Permanence),
         (Guard::LossBudget(Err("9 are lost".into())), "ask", Reason::LossBudget),
         (Guard::LossOpen(Some(loss)), "ask", Reason::LossOpen),
@@ -76,17 +76,17 @@ fn default_facts(ledger: &Ledger) -> Facts<'_> {
             complete: true,
             holds: Some(true),
             until: NOW,
-            is_first: false,
+            is_new_incident: false,
             verdict: "lost".into(),
             missing: None,
         },
         has_rung: true,
-        rung_from: NOW,
+        rung_due_at: NOW,
         conflict: None,
         ledger,
         guards: &GUARDS,
-        declared: passing_guards(),
-        observes: None,
+        playbook_guards: passing_guards(),
+        observe_mode_playbook: None,
     }
 }
 
@@ -129,9 +129,9 @@ fn first_blocking_guard_gives_reason() {
     all.silenced = true;
     all.inhibited = Some("etcd-quorum-lost goes first".into());
     all.grace.complete = false;
-    all.grace.is_first = true;
+    all.grace.is_new_incident = true;
     all.has_rung = false;
-    all.conflict = Some(Conflict { text: "a run works on it".into(), needs_person: false });
+    all.conflict = Some(Conflict { text: "a run works on it".into(), needs_operator: false });
     check_decision(&all, "skip", Some(Reason::Forming));
     all.ever_healthy = Some(true);
     check_decision(&all, "skip", Some(Reason::Blind));
@@ -149,7 +149,7 @@ fn first_blocking_guard_gives_reason() {
     check_decision(&all, "skip", Some(Reason::NoPlaybook));
     all.has_rung = true;
     check_decision(&all, "skip", Some(Reason::Conflict));
-    all.conflict = Some(Conflict { text: "a parked run is in its way".into(), needs_person: true });
+    all.conflict = Some(Conflict { text: "a parked run is in its way".into(), needs_operator: true });
     check_decision(&all, "escalate", Some(Reason::Conflict));
     all.conflict = None;
     check_decision(&all, "wait", Some(Reason::Cooldown));
@@ -166,7 +166,7 @@ fn last_sample_decides_after_first_grace() {
     check_decision(&facts, "skip", Some(Reason::NotConfirmed));
     facts.grace.holds = None;
     check_decision(&facts, "skip", Some(Reason::Unknown));
-    facts.grace.is_first = true;
+    facts.grace.is_new_incident = true;
     check_decision(&facts, "wait", Some(Reason::Grace));
 }
 
@@ -242,11 +242,11 @@ fn denial_delays_next_request() {
 fn observe_mode_only_reports() {
     let ledger = Ledger::default();
     let mut facts = default_facts(&ledger);
-    facts.observes = Some("etcd-start-members".into());
+    facts.observe_mode_playbook = Some("etcd-start-members".into());
     check_decision(&facts, "skip", Some(Reason::Observe));
     check_text(&facts, &["etcd-start-members", "`mode: propose`"]);
 
-    facts.declared.push(Guard::OwnStore(Some("the journal is here")));
+    facts.playbook_guards.push(Guard::OwnStore(Some("the journal is here")));
     check_decision(&facts, "skip", Some(Reason::OwnStore));
 }
 
@@ -256,7 +256,7 @@ fn each_playbook_guard_gives_its_reason() {
     let ledger = Ledger::default();
     for (index, (guard, action, reason)) in blocking_guards().into_iter().enumerate() {
         let mut facts = default_facts(&ledger);
-        facts.declared[index] = guard;
+        facts.playbook_guards[index] = guard;
         check_decision(&facts, action, Some(reason));
     }
 }
@@ -266,13 +266,13 @@ fn playbook_guards_follow_general_guards() {
     let ledger = Ledger::default();
     let mut facts = default_facts(&ledger);
     let held = blocking_guards();
-    facts.declared = held.iter().map(|(guard, ..)| guard.clone()).collect();
+    facts.playbook_guards = held.iter().map(|(guard, ..)| guard.clone()).collect();
     for (_, action, reason) in &held {
         check_decision(&facts, action, Some(*reason));
-        facts.declared.remove(0);
+        facts.playbook_guards.remove(0);
     }
     check_decision(&facts, "run", None);
-    facts.declared.push(Guard::OwnStore(Some("the journal is here")));
+    facts.playbook_guards.push(Guard::OwnStore(Some("the journal is here")));
     facts.has_rung = false;
     check_decision(&facts, "skip", Some(Reason::NoPlaybook));
 }
@@ -299,11 +299,11 @@ fn check_text(facts: &Facts<'_>, words: &[&str]) {
 fn limit_message_names_end_and_setting() {
     let clean = Ledger::default();
     let mut over = default_facts(&clean);
-    over.declared = vec![Guard::LossBudget(Err("9 are lost".into()))];
+    over.playbook_guards = vec![Guard::LossBudget(Err("9 are lost".into()))];
     let budget = ["9 are lost", "needs approval", "`loss_budget`", "take effect within seconds"];
     check_text(&over, &budget);
     let mut daily = default_facts(&clean);
-    daily.declared = vec![Guard::DailyLimit(Some(NOW))];
+    daily.playbook_guards = vec![Guard::DailyLimit(Some(NOW))];
     check_text(&daily, &[&text::time(NOW.after(Duration::from_hours(24))), "needs approval"]);
     let tried = [
         (Outcome::Failed, 90_000),

@@ -19,9 +19,9 @@ const FINISHED_CLAIM_WINDOW: Duration = Duration::from_hours(24);
 impl Cell {
     /// A valid claim in this probe by a run of another server.
     pub fn foreign_claim<'l>(&self, probe: &'l Observation) -> Option<&'l Claim> {
-        let is_another =
+        let is_foreign =
             |claim: &&Claim| !self.state.runs.contains_key(&claim.run) && claim.is_in_force();
-        probe.evidence.claims.iter().find(is_another)
+        probe.evidence.claims.iter().find(is_foreign)
     }
 
     /// The claim files that this server's finished runs could not remove, because the hosts were unreachable. Other
@@ -35,25 +35,25 @@ impl Cell {
 
     /// This server's recently finished runs, whose claim files `run` may still find on the hosts.
     pub(in crate::cell) fn recently_finished_runs(&self, run: &Run) -> Vec<RunId> {
-        let is_late = |other: &&Run| {
+        let is_recent = |other: &&Run| {
             other
                 .finished
                 .as_ref()
                 .is_some_and(|(.., at)| run.started_at.since(*at) < FINISHED_CLAIM_WINDOW)
         };
-        self.state.runs.values().filter(is_late).map(|other| other.id).collect()
+        self.state.runs.values().filter(is_recent).map(|other| other.id).collect()
     }
 
     /// Describes the voters that were added but never started, and what to do. Runs add only learners, so someone else
     /// added them. Without a quorum, they are found in each member's local copy of the member list.
     pub(in crate::cell) fn describe_unstarted_voters(&self) -> Option<String> {
         let evidence = &self.last_observation()?.evidence;
-        let read = evidence.voters.iter().flat_map(|set| set.members.values());
+        let from_quorum_read = evidence.voters.iter().flat_map(|set| set.members.values());
         let views = evidence.members.values().filter_map(|member| member.peer.value());
-        let listed = read.chain(views.flat_map(|view| &view.members));
-        let idle = listed.filter(|listed| listed.never_started() && !listed.learner);
-        let idle: BTreeMap<_, &ListedMember> = idle.map(|listed| (listed.id, listed)).collect();
-        let descriptions = idle.into_iter().map(|(id, listed)| {
+        let listed = from_quorum_read.chain(views.flat_map(|view| &view.members));
+        let unstarted = listed.filter(|listed| listed.never_started() && !listed.learner);
+        let unstarted: BTreeMap<_, &ListedMember> = unstarted.map(|listed| (listed.id, listed)).collect();
+        let descriptions = unstarted.into_iter().map(|(id, listed)| {
             format!(
                 "Someone else added {} ({id}) as a voter, and it has never started. It raises the quorum size and \
                  keeps other members from joining. Start it with --initial-cluster-state=existing, or remove it with \

@@ -26,13 +26,13 @@ pub(in crate::cell) enum Harm {
 }
 
 impl Harm {
-    /// Why the state of quorate's own network blocks a playbook. `by_person` is true if an approver decides.
-    pub(super) fn objection(self, probe: Option<&Observation>, by_person: bool) -> Option<&str> {
+    /// Why the state of quorate's own network blocks a playbook. `approver_decides` is false for an unattended run.
+    pub(super) fn objection(self, probe: Option<&Observation>, approver_decides: bool) -> Option<&str> {
         let probe = probe.filter(|_| self != Self::None)?;
-        let is_unattended = self == Self::Severe && !by_person;
-        let is_silent = is_unattended && isolation_reason(&probe.evidence.control).is_some();
-        let silent = is_silent.then_some("Prometheus or Alertmanager does not respond");
-        probe.judgement.isolation.as_deref().or(silent)
+        let is_severe_and_unattended = self == Self::Severe && !approver_decides;
+        let is_monitoring_down = is_severe_and_unattended && isolation_reason(&probe.evidence.control).is_some();
+        let monitoring_objection = is_monitoring_down.then_some("Prometheus or Alertmanager does not respond");
+        probe.judgement.isolation.as_deref().or(monitoring_objection)
     }
 
     /// Classifies a playbook by its declaration and its actions.
@@ -73,11 +73,11 @@ impl Cell {
     pub(in crate::cell) fn reason_to_ask_without_monitoring(&self, plan: &Plan) -> Option<String> {
         let control = &self.last_observation()?.evidence.control;
         isolation_reason(control)?;
-        let silent = control.iter().filter(|one| !one.reachable).map(|one| &one.target);
+        let unreachable = control.iter().filter(|one| !one.reachable).map(|one| &one.target);
         (self.harm_of(plan.destroys, &plan.steps) == Harm::Severe).then(|| {
             format!(
                 "quorate cannot reach {}, so nothing outside the cluster confirms what its probes show.",
-                text::list(silent)
+                text::list(unreachable)
             )
         })
     }

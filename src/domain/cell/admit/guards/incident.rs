@@ -68,12 +68,12 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
     }
 
     /// Whether the ladder would choose this rung again if its open request expired now.
-    pub(in crate::cell) fn still_offers(&self, rung: IndexedRung<'_>) -> bool {
+    pub(in crate::cell) fn still_offers(&self, (index, rung): IndexedRung<'_>) -> bool {
         let Self { cell, incident, response, now, .. } = *self;
         !cell.is_silenced(response, &incident.subject, &self.signals, now)
             && cell.state.pause(now).is_none()
-            && self.mode_of(rung.1).mode != Mode::Observe
-            && self.with_ladder(|ladder| ladder.still_offers(rung))
+            && self.mode_of(rung).mode != Mode::Observe
+            && self.with_ladder(|ladder| ladder.still_offers((index, rung)))
     }
 
     fn with_ladder<T>(&self, read: impl FnOnce(&Ladder<'_, 'r>) -> T) -> T {
@@ -86,18 +86,18 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
     /// The mode that the configuration gives a rung.
     fn mode_of(&self, rung: &Rung) -> ModeDecision {
         let playbook = self.cell.setup.rules.playbooks.get(&rung.playbook);
-        let mut named = playbook
+        let mut node_params = playbook
             .iter()
             .flat_map(|it| &it.params)
             .filter(|it| it.ty == ParamType::Node)
             .peekable();
-        let given = named.peek().and_then(|_| rung_params(rung, &self.bindings).ok());
-        let named = named.filter_map(|param| {
-            given.as_ref()?.get(&param.name).or(param.default.as_ref())?.as_str()
+        let params = node_params.peek().and_then(|_| rung_params(rung, &self.bindings).ok());
+        let param_nodes = node_params.filter_map(|param| {
+            params.as_ref()?.get(&param.name).or(param.default.as_ref())?.as_str()
         });
-        let own =
+        let subject_node =
             self.incident.subject.node().filter(|_| self.response.about == RepairComponent::Node);
-        self.cell.decide_mode(rung.playbook.as_str(), Trigger::Rung(rung), named.chain(own))
+        self.cell.decide_mode(rung.playbook.as_str(), Trigger::Rung(rung), param_nodes.chain(subject_node))
     }
 
     /// Replaces a decision about a fault that is still there while the incident is snoozed.
@@ -129,13 +129,13 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         let Self { cell, incident, response, now, .. } = *self;
         let (subject, name) = (&incident.subject, rung.map(|rung| &rung.playbook));
         let playbook = name.and_then(|name| cell.setup.rules.playbooks.get(name));
-        let off = rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
+        let observe_mode = rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
         let mut attempts = cell.attempts_for((response, subject), name, now);
         // A cooldown keeps unattended repairs from repeating. During an outage, an operator is asked at once.
-        let is_asking = rung.is_some_and(|rung| self.mode_of(rung).mode == Mode::Propose);
+        let needs_approval = rung.is_some_and(|rung| self.mode_of(rung).mode == Mode::Propose);
         let mut limits = response.guards.clone();
-        let is_cooling = attempts.last_success().is_some_and(|at| at.after(limits.cooldown) > now);
-        if is_asking && is_cooling && cell.is_outage_of(response, now) {
+        let is_in_cooldown = attempts.last_success().is_some_and(|at| at.after(limits.cooldown) > now);
+        if needs_approval && is_in_cooldown && cell.is_outage_of(response, now) {
             limits.cooldown = Duration::ZERO;
         }
         if incident.is_retry_due {
@@ -143,12 +143,12 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         }
         let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
         let facts = Facts {
-            isolation: harm.objection(cell.last_observation(), true),
+            isolation: harm.objection(cell.last_observation(), /* approver_decides */ true),
             has_rung: rung.is_some(),
-            rung_from: rung
+            rung_due_at: rung
                 .map_or(now, |rung| incident.confirmed_at.unwrap_or(now).after(rung.after)),
             conflict,
-            declared: playbook.zip(rung).map_or_else(Vec::new, |(playbook, rung)| {
+            playbook_guards: playbook.zip(rung).map_or_else(Vec::new, |(playbook, rung)| {
                 let params = rung_params(rung, &self.bindings).unwrap_or_default();
                 let destroyed = playbook.members_at_risk(&params);
                 let guard_inputs =
@@ -156,7 +156,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 let mut guards = if playbook.only_reads() {
                     Vec::new()
                 } else {
-                    domain_of(response.about).guards(cell, subject, &response.guards, false)
+                    domain_of(response.about).guards(cell, subject, &response.guards, /* approver_decides */ false)
                 };
                 // The run checks this guard again, and then requests approval.
                 guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));
@@ -164,7 +164,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 guards.extend(playbook_guards(cell, &guard_inputs, cell.last_observation()));
                 guards
             }),
-            observes: name.filter(|_| off.is_some()).map(PlaybookName::to_string),
+            observe_mode_playbook: name.filter(|_| observe_mode.is_some()).map(PlaybookName::to_string),
             ..incident_facts(
                 cell,
                 incident,
@@ -181,11 +181,11 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         {
             decision.text = format!("{} {note}", decision.text);
         }
-        if let Some((off, name)) =
-            off.zip(name).filter(|_| decision.reason == Some(Reason::Observe))
-            && matches!(off.by, Decider::Policy(..) | Decider::ExemptLabel)
+        if let Some((observe_mode, name)) =
+            observe_mode.zip(name).filter(|_| decision.reason == Some(Reason::Observe))
+            && matches!(observe_mode.by, Decider::Policy(..) | Decider::ExemptLabel)
         {
-            decision.text = format!("{name} would be run now, but it is turned off by {}.", off.by);
+            decision.text = format!("{name} would be run now, but it is turned off by {}.", observe_mode.by);
         }
         if let Some(rung) = rung {
             decision = escalate_repeated_failures(decision, (response, rung), &attempts);

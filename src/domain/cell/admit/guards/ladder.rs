@@ -58,21 +58,21 @@ impl<'r> Ladder<'_, 'r> {
     pub(super) fn choose(&self) -> Option<IndexedRung<'r>> {
         let next = self.next_in_order(self.incident.rung);
         let end = next.map_or(self.response.ladder.len(), |(index, _)| index);
-        let mut skipped = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
-            let is_open = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
-            rung.is_retried && !is_open && self.applies(rung)
+        let mut retry_rungs = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
+            let has_open_run = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
+            rung.is_retried && !has_open_run && self.applies(rung)
         });
-        let is_due = |one: &IndexedRung<'_>| {
-            let progress = self.progress(*one);
+        let is_due = |&(index, rung): &IndexedRung<'_>| {
+            let progress = self.progress((index, rung));
             let has_turn = if self.incident.is_repairing() {
-                progress == Progress::Open || self.is_unattended(one.1)
+                progress == Progress::Open || self.is_unattended(rung)
             } else {
-                !self.yields(one.1, progress, next)
+                !self.gives_way_to_next(rung, progress, next)
             };
-            progress != Progress::Denied && has_turn && (self.can_run)(one.1)
+            progress != Progress::Denied && has_turn && (self.can_run)(rung)
         };
-        let due = skipped.clone().find(is_due);
-        due.or(next).or_else(|| skipped.find(|(index, _)| *index >= self.incident.rung))
+        let due = retry_rungs.clone().find(is_due);
+        due.or(next).or_else(|| retry_rungs.find(|(index, _)| *index >= self.incident.rung))
     }
 
     /// Whether the ladder would choose this rung again if its open request expired now.
@@ -82,7 +82,7 @@ impl<'r> Ladder<'_, 'r> {
         } else {
             Progress::Unanswered
         };
-        self.applies(rung) && !self.yields(rung, progress, self.next_in_order(index + 1))
+        self.applies(rung) && !self.gives_way_to_next(rung, progress, self.next_in_order(index + 1))
     }
 
     /// Whether a rung's condition holds. One whose playbook the policy turns off is passed over.
@@ -104,16 +104,16 @@ impl<'r> Ladder<'_, 'r> {
 
     /// Whether `next` goes first. An unanswered offer yields to a repair that needs no answer. An operator is not asked
     /// again for a repair that has failed while another one is possible.
-    fn yields(&self, rung: &Rung, progress: Progress, next: Option<IndexedRung<'_>>) -> bool {
+    fn gives_way_to_next(&self, rung: &Rung, progress: Progress, next: Option<IndexedRung<'_>>) -> bool {
         next.is_some_and(|(_, next)| {
-            let is_preferred = match progress {
+            let is_next_preferred = match progress {
                 Progress::Open => false,
                 Progress::Unanswered => rung.is_optional && self.is_unattended(next),
                 Progress::Failed | Progress::Denied => {
-                    !self.is_unattended(rung) || self.is_awaiting(rung)
+                    !self.is_unattended(rung) || self.is_awaiting_approval(rung)
                 }
             };
-            is_preferred && (self.can_run)(next)
+            is_next_preferred && (self.can_run)(next)
         })
     }
 
@@ -122,7 +122,7 @@ impl<'r> Ladder<'_, 'r> {
             && self.last_run(rung).is_none_or(|run| run.approval_failure().is_none())
     }
 
-    fn is_awaiting(&self, rung: &Rung) -> bool {
+    fn is_awaiting_approval(&self, rung: &Rung) -> bool {
         self.last_run(rung).is_some_and(Run::is_awaiting_approval)
     }
 
@@ -144,9 +144,9 @@ impl<'r> Ladder<'_, 'r> {
     }
 
     fn progress(&self, (index, rung): IndexedRung<'_>) -> Progress {
-        let refused = self.last_run(rung).filter(|run| run.approval_failure().is_some());
-        let is_unanswered = refused.is_some_and(|run| is_unanswered(self.response, run));
-        if refused.is_some() && !is_unanswered && index < self.incident.rung {
+        let unapproved_run = self.last_run(rung).filter(|run| run.approval_failure().is_some());
+        let is_unanswered = unapproved_run.is_some_and(|run| is_unanswered(self.response, run));
+        if unapproved_run.is_some() && !is_unanswered && index < self.incident.rung {
             Progress::Denied
         } else if self.has_failed(rung) {
             Progress::Failed
@@ -171,7 +171,7 @@ pub(in crate::cell) fn was_node_busy(response: &Response, run: &Run) -> bool {
 }
 
 impl Cell {
-    /// The run whose `escalate` step holds an incident, until an operator retries it.
+    /// The run whose `escalate` step has handed an incident to an operator, until the operator retries it.
     pub fn escalating_run(&self, incident: &Incident) -> Option<&Run> {
         let (id, ..) = incident.runs.last().filter(|(.., outcome)| outcome.is_some())?;
         self.state.runs.get(id).filter(|run| run.escalation().is_some() && !incident.is_retry_due)
@@ -197,18 +197,18 @@ impl Cell {
         };
         let confirmed_at = incident.and_then(|one| one.confirmed_at);
         let successes_from = self.repairs_quorum(response).then(|| confirmed_at.unwrap_or(now));
-        let mut own = all.filtered(|attempt| {
+        let mut of_playbook = all.filtered(|attempt| {
             let from = if attempt.is_failure() { all.unhealthy_since } else { successes_from };
             attempt.playbook == *playbook && Some(attempt.at) >= from && counts(attempt)
         });
-        let aftermath_end = own.last_failure().map(|at| at.after(START_AFTERMATH));
+        let aftermath_end = of_playbook.last_failure().map(|at| at.after(START_AFTERMATH));
         if domain_of(response.about).latest_failure(self) > aftermath_end {
-            own.failures = own.failures.min(1);
+            of_playbook.failures = of_playbook.failures.min(1);
         }
-        if own.backoff_until(&response.guards.backoff).is_none_or(|until| until <= now) {
-            own.recent.retain(|attempt| !attempt.is_failure());
+        if of_playbook.backoff_until(&response.guards.backoff).is_none_or(|until| until <= now) {
+            of_playbook.recent.retain(|attempt| !attempt.is_failure());
         }
-        own
+        of_playbook
     }
 }
 

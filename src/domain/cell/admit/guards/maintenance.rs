@@ -33,19 +33,19 @@ impl Cell {
     }
 
     /// The end of the current maintenance window, or `None` if there is none. A manual run can override the windows
-    /// until the time `despite`, and the result is `None` until then too.
-    pub fn maintenance_end(&self, despite: Option<Time>, now: Time) -> Option<Time> {
+    /// until `overridden_until`, and the result is `None` until then too.
+    pub fn maintenance_end(&self, overridden_until: Option<Time>, now: Time) -> Option<Time> {
         // Check the windows against both quorate's internal clock and the system's wall clock. They differ by
         // `self.skew`, and either may be wrong.
-        let by = |skew: i64| {
+        let end_with_skew = |skew: i64| {
             let end = maintenance::current_window_end(
                 &self.inventory().maintenance,
                 Time(now.0.saturating_add(skew)),
             )?;
             Some(Time(end.0.saturating_sub(skew)).min(Time::MAX))
         };
-        let until = by(0).max(by(self.skew));
-        until.filter(|_| despite.is_none_or(|despite| despite <= now))
+        let until = end_with_skew(0).max(end_with_skew(self.skew));
+        until.filter(|_| overridden_until.is_none_or(|overridden_until| overridden_until <= now))
     }
 
     /// Whether operators may be working on the cluster: it is paused or in a maintenance window.
@@ -62,14 +62,14 @@ impl Cell {
         let until = self.maintenance_end(run.plan.overridden_maintenance_end(), now)?;
         let is_read_only = (run.plan.is_routine() && !run.plan.is_scheduled_upkeep())
             || self.state.is_diagnostic(run);
-        let may_turn = run.past_return.is_none() && run.unwind.is_none() && !is_read_only;
-        let goes_on = if self.subject_of_run(run).about.is_of_kubernetes() {
+        let can_be_cancelled = run.past_return.is_none() && run.unwind.is_none() && !is_read_only;
+        let should_finish = if self.subject_of_run(run).about.is_of_kubernetes() {
             self.has_called_hook(run) // As for a pause.
         } else {
             run.plan.destroys == DestructionLevel::Nothing
                 && run.has_changed(ChangeScope::affects_cluster)
         };
-        (may_turn && (run.is_awaiting_approval() || !goes_on))
+        (can_be_cancelled && (run.is_awaiting_approval() || !should_finish))
             .then(|| format!("The cluster is in a maintenance window until {}.", text::time(until)))
     }
 }

@@ -109,12 +109,12 @@ fn incident_facts<'a>(
         inhibited: inhibition_reason(cell, &incident.subject.response, now),
         grace: grace_facts(cell, incident, response, bindings, now),
         has_rung: true,
-        rung_from: now,
+        rung_due_at: now,
         conflict: None,
         ledger,
         guards,
-        declared: Vec::new(),
-        observes: None,
+        playbook_guards: Vec::new(),
+        observe_mode_playbook: None,
     }
 }
 
@@ -155,12 +155,12 @@ pub(in crate::cell) fn due_diagnostic<'r>(
 }
 
 /// A run that keeps every new repair from starting: another server's, or a parked one during a quorum loss.
-pub(in crate::cell) fn external_conflict(cell: &Cell) -> Option<Conflict> {
+pub(in crate::cell) fn cluster_wide_conflict(cell: &Cell) -> Option<Conflict> {
     let probe = cell.last_observation()?;
     if let Some(text) = cell.blocking_run_advice(probe) {
-        return Some(Conflict { text, needs_person: true });
+        return Some(Conflict { text, needs_operator: true });
     }
-    Some(Conflict { text: cell.foreign_claim(probe)?.to_string(), needs_person: false })
+    Some(Conflict { text: cell.foreign_claim(probe)?.to_string(), needs_operator: false })
 }
 
 /// The run that keeps a manual run of this plan from starting, whether this server's or another's.
@@ -169,12 +169,13 @@ pub(in crate::cell) fn conflicting_run(
     plan: &Plan,
     run_subject: &RunSubject<'_>,
 ) -> Option<Conflict> {
-    let external = external_conflict(cell);
-    if external.as_ref().is_some_and(|conflict| conflict.needs_person) {
-        return external;
+    let cluster_wide = cluster_wide_conflict(cell);
+    if cluster_wide.as_ref().is_some_and(|conflict| conflict.needs_operator) {
+        return cluster_wide;
     }
-    let own = cell.blocking_run(&cell.plan_request(run_subject, plan, Mode::Propose));
-    own.map(|(_, text)| Conflict { text, needs_person: false }).or(external)
+    // The run's mode is not decided yet. `Propose` is the cautious one: it overtakes the fewest open requests.
+    let local = cell.blocking_run(&cell.plan_request(run_subject, plan, Mode::Propose));
+    local.map(|(_, text)| Conflict { text, needs_operator: false }).or(cluster_wide)
 }
 
 /// The parameters a rung gives its playbook.
@@ -199,19 +200,19 @@ fn grace_facts(
     bindings: &Bindings,
     now: Time,
 ) -> GraceFacts {
-    let first_until = incident.opened_at.after(response.grace.r#for);
+    let first_grace_end = incident.opened_at.after(response.grace.r#for);
     let confirms = response.evaluate_confirm(bindings);
     let streaks = cell.streaks_of(incident.id);
-    let is_unseen = streaks.first_sample.is_none() && cell.probes.failed.is_none();
+    let awaits_first_probe = streaks.first_sample.is_none() && cell.probes.failed.is_none();
     GraceFacts {
         complete: streaks.confirming.is_complete(now, &response.grace),
         holds: confirms.as_ref().ok().copied().filter(|_| streaks.first_sample.is_some()),
         until: match streaks.confirming.grace_end(&response.grace) {
             Some(due) if due > now => due,
-            None if first_until > now => first_until,
+            None if first_grace_end > now => first_grace_end,
             Some(_) | None => next_sample_time(cell, now),
         },
-        is_first: now < first_until || is_unseen,
+        is_new_incident: now < first_grace_end || awaits_first_probe,
         verdict: match domain_of(response.about).verdict(cell, &incident.subject) {
             (verdict, _) if verdict.is_empty() => verdict_line(None),
             (verdict, why) => format!("{}: {why}", verdict.replace('_', " ")),
@@ -237,6 +238,7 @@ pub(in crate::cell) struct GuardInputs {
     pub needs_no_survivor: bool,
     /// True if an approver decides on the loss budget, unacknowledged losses and the daily limit, so that these guards
     /// are omitted. False if they are enforced.
+    #[deprecated(note = "RENAME approver_decides")]
     pub by_person: bool,
     /// The source of the loss estimate.
     pub loss: LossEstimateSource,
@@ -246,7 +248,8 @@ pub(in crate::cell) struct GuardInputs {
     pub despite_maintenance: Option<Time>,
     /// Whether the playbook changes nothing, and so may run in `observe` mode.
     pub only_reads: bool,
-    /// The fault domain's guards, which apply whatever the playbook declares.
+    /// The guards of the repair component, such as a node, which apply whatever the playbook declares.
+    #[deprecated(note = "RENAME component_guards")]
     pub of_domain: Vec<Guard>,
 }
 
@@ -295,12 +298,12 @@ pub(in crate::cell) fn playbook_guards(
     let destroys_data = guard_inputs.destroys == DestructionLevel::Data;
     // Skip the version check when restoring a cluster that quorate has no record of. No version is stored, and the
     // restore opens no member's existing data.
-    let versioned = probe.filter(|_| !restores_total_loss(cell, guard_inputs, probe));
+    let probe_for_versions = probe.filter(|_| !restores_total_loss(cell, guard_inputs, probe));
     let mut guards =
-        vec![version_guard(cell, versioned), tools_capability_guard(cell, guard_inputs)];
+        vec![version_guard(cell, probe_for_versions), tools_capability_guard(cell, guard_inputs)];
     if destroys_data && !guard_inputs.needs_no_survivor {
-        let is_there = voters(probe).any(|(_, m)| holds_data(m) || may_hold_data(m));
-        guards.push(Guard::Survivor { is_there });
+        let exists = voters(probe).any(|(_, m)| holds_data(m) || may_hold_data(m));
+        guards.push(Guard::Survivor { exists });
     }
     let may_replace_damaged =
         guard_inputs.by_person && guard_inputs.destroys == DestructionLevel::Member;
@@ -381,44 +384,44 @@ fn permanence_guard(
     let is_reachable = |m: &MemberState| {
         probe.and_then(|probe| probe.evidence.hosts.get(&m.host)).is_none_or(|host| host.reachable)
     };
-    let is_settled = |m: &MemberState| match m.permanence {
+    let is_permanently_lost = |m: &MemberState| match m.permanence {
         Some(Permanence::DiskGone | Permanence::DataGone) => is_reachable(m),
         Some(Permanence::Attested) => true,
         None => false,
     };
     // A member whose data is gone can still fail this guard. If its process state is unknown, say so and why.
-    let lacks_version = |name: &MemberName, member: &MemberState| {
+    let unknown_process_note = |name: &MemberName, member: &MemberState| {
         let readings = probe?.evidence.members.get(name)?;
         let ReadingValue::Unknown { detail, .. } = &readings.process.answer else { return None };
         member.permanence.map(|_| format!("; its process state is unknown: {detail}"))
     };
     let unstarted = probe.map_or_default(|probe| probe.judgement.unstarted_voters());
-    let is_asked = |name: &MemberName, member: &MemberState| match guard_inputs.destroys {
+    let must_be_lost = |name: &MemberName, member: &MemberState| match guard_inputs.destroys {
         DestructionLevel::Member if !guard_inputs.destroyed.is_empty() => {
             guard_inputs.destroyed.contains(name)
         }
         DestructionLevel::Nothing | DestructionLevel::Member | DestructionLevel::Data => {
             // A voter that never started has no data to return with, so it need not be permanently lost.
             // `Cell::unverifiable_rebuild_risks` requires an operator's approval for dropping it instead.
-            let is_absent = unstarted.contains(&name) && !member.may_run;
-            member.voter && member.alive != Some(true) && !member.stranded && !is_absent
+            let never_ran = unstarted.contains(&name) && !member.may_run;
+            member.voter && member.alive != Some(true) && !member.stranded && !never_ran
         }
     };
     let all = probe.into_iter().flat_map(|probe| &probe.judgement.members);
-    let dead = all.filter(|(name, member)| {
-        is_asked(name, member)
-            && !is_settled(member)
+    let not_proven_lost = all.filter(|(name, member)| {
+        must_be_lost(name, member)
+            && !is_permanently_lost(member)
             && !(damaged.contains_key(*name) && is_reachable(member))
     });
-    let may_return = dead.map(|(name, member)| {
-        format!("{name}: {}{}", member.why, lacks_version(name, member).unwrap_or_default())
+    let may_return = not_proven_lost.map(|(name, member)| {
+        format!("{name}: {}{}", member.why, unknown_process_note(name, member).unwrap_or_default())
     });
-    let is_seen = |name: &&MemberName| {
+    let is_known = |name: &&MemberName| {
         probe.is_none_or(|probe| probe.judgement.members.contains_key(name.as_str()))
     };
-    let unseen = guard_inputs.destroyed.iter().filter(|name| !is_seen(name));
-    let unseen = unseen.map(|name| format!("{name}: not in the cluster or the inventory"));
-    let may_return = may_return.chain(unseen).collect();
+    let unknown = guard_inputs.destroyed.iter().filter(|name| !is_known(name));
+    let unknown = unknown.map(|name| format!("{name}: not in the cluster or the inventory"));
+    let may_return = may_return.chain(unknown).collect();
     Guard::Permanence { may_return }
 }
 
@@ -444,11 +447,11 @@ fn loss_budget_guard(
 }
 
 /// Passes the facts of a manual run to `judge`: those of the guards of the response that uses its playbook, except the
-/// guards in `passed_over`.
-pub(in crate::cell) fn judge_manual_run<T>(
+/// guards in `overrides`.
+pub(in crate::cell) fn with_manual_run_facts<T>(
     cell: &Cell,
     (playbook, plan, run_subject): (&Playbook, &Plan, &RunSubject<'_>),
-    passed_over: &[Reason],
+    overrides: &[Reason],
     now: Time,
     judge: impl FnOnce(&Facts<'_>) -> T,
 ) -> T {
@@ -465,54 +468,55 @@ pub(in crate::cell) fn judge_manual_run<T>(
         ledger.unhealthy_since =
             ledger.unhealthy_since.or_else(|| run_subject.unhealthy_since(cell));
     }
-    let ignores = |reason| passed_over.contains(&reason);
-    if ignores(Reason::Cooldown) {
+    let is_overridden = |reason| overrides.contains(&reason);
+    if is_overridden(Reason::Cooldown) {
         guards.cooldown = Duration::ZERO;
     }
     // Skip the time for which the subject must be unhealthy if the operator overrode it. Also skip it for a playbook
     // that always needs approval, such as a drain, which may be run on a healthy subject.
-    if ignores(Reason::Tolerance) || run_subject.always_needs_approval(plan) {
+    if is_overridden(Reason::Tolerance) || run_subject.always_needs_approval(plan) {
         guards.tolerance = Duration::ZERO;
     }
-    if ignores(Reason::Attempts) {
+    if is_overridden(Reason::Attempts) {
         guards.attempts.max = u32::MAX;
     }
-    if ignores(Reason::Backoff) {
+    if is_overridden(Reason::Backoff) {
         ledger.failures = 0;
         if run_subject.response.is_some_and(|response| response.retries(&plan.playbook)) {
             ledger.recent.retain(|attempt| !attempt.is_failure());
         }
     }
-    if ignores(Reason::Approval) {
+    if is_overridden(Reason::Approval) {
         ledger.denials = 0;
     }
     let mut guard_inputs =
         GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
-    // Only advice passes this over. Tools that were never checked then count as usable, but a failed check still blocks.
-    if ignores(Reason::Capability) {
+    // Only `ManualPlan::needed_overrides` overrides this. Tools that were never checked then count as usable, but a
+    // failed check still blocks.
+    if is_overridden(Reason::Capability) {
         guard_inputs.loss = LossEstimateSource::Chosen(None);
     }
-    let despite_pause = pause_text(cell, now).filter(|_| ignores(Reason::Paused));
+    let despite_pause = pause_text(cell, now).filter(|_| is_overridden(Reason::Paused));
     // Limits on unavailable nodes are checked later, before the run's first change.
-    let mut of_domain =
-        if only_reads { Vec::new() } else { run_subject.fault_domain_guards(cell, true) };
-    of_domain
-        .retain(|guard| !(ignores(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
+    let mut component_guards =
+        if only_reads { Vec::new() } else { run_subject.component_guards(cell, /* approver_decides */ true) };
+    component_guards
+        .retain(|guard| !(is_overridden(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
     // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
     let only_reads = only_reads
         || (playbook.may_be_scheduled()
             && playbook.action_calls().iter().any(|call| call.traits.measures));
-    let despite_maintenance = ignores(Reason::Maintenance).then_some(Time::MAX);
+    let despite_maintenance = is_overridden(Reason::Maintenance).then_some(Time::MAX);
     let harm = cell.harm_of(plan.destroys, &plan.steps);
     let guard_inputs = GuardInputs {
         harm,
         despite_pause,
         despite_maintenance,
         only_reads,
-        of_domain,
+        of_domain: component_guards,
         ..guard_inputs
     };
-    let pace = (&ledger, &guards);
+    let limits = (&ledger, &guards);
     judge(&facts_without_incident(
         cell,
         run_subject.fault_domain(),
@@ -520,7 +524,7 @@ pub(in crate::cell) fn judge_manual_run<T>(
         &guard_inputs,
         now,
         conflicting_run(cell, plan, run_subject),
-        pace,
+        limits,
     ))
 }
 
@@ -528,29 +532,29 @@ pub(in crate::cell) fn judge_manual_run<T>(
 /// were checked before it started.
 pub(in crate::cell) fn active_run_decision(
     cell: &Cell,
-    domain: &dyn FaultDomain,
+    component: &dyn FaultDomain,
     probe: &Observation,
     guard_inputs: &GuardInputs,
     now: Time,
 ) -> Decision {
-    let other = cell.foreign_claim(probe).map(ToString::to_string);
-    let conflict = other.map(|text| Conflict { text, needs_person: false });
-    let pace = (&Ledger::default(), &decision::no_guards());
+    let foreign_claim = cell.foreign_claim(probe).map(ToString::to_string);
+    let conflict = foreign_claim.map(|text| Conflict { text, needs_operator: false });
+    let limits = (&Ledger::default(), &decision::no_guards());
     decision::decide(&facts_without_incident(
         cell,
-        domain,
+        component,
         Some(probe),
         guard_inputs,
         now,
         conflict,
-        pace,
+        limits,
     ))
 }
 
 /// The facts for a decision without an incident.
 pub(in crate::cell) fn facts_without_incident<'a>(
     cell: &Cell,
-    domain: &dyn FaultDomain,
+    component: &dyn FaultDomain,
     probe: Option<&'a Observation>,
     guard_inputs: &GuardInputs,
     now: Time,
@@ -559,7 +563,7 @@ pub(in crate::cell) fn facts_without_incident<'a>(
 ) -> Facts<'a> {
     Facts {
         now,
-        ever_healthy: domain
+        ever_healthy: component
             .ever_healthy(cell)
             .map(|seen| seen || restores_total_loss(cell, guard_inputs, probe)),
         isolation: guard_inputs.harm.objection(probe, guard_inputs.by_person),
@@ -574,23 +578,23 @@ pub(in crate::cell) fn facts_without_incident<'a>(
             holds: if guard_inputs.destroys == DestructionLevel::Nothing {
                 probe.map(|_| true)
             } else {
-                domain.confirms(probe, guard_inputs.destroys)
+                component.justifies_destruction(probe, guard_inputs.destroys)
             },
             until: now,
-            is_first: false,
+            is_new_incident: false,
             verdict: verdict_line(probe),
             missing: None,
         },
         has_rung: true,
-        rung_from: now,
+        rung_due_at: now,
         conflict,
         ledger,
         guards,
-        declared: {
-            let beside = playbook_guards(cell, guard_inputs, probe);
-            guard_inputs.of_domain.iter().cloned().chain(beside).collect()
+        playbook_guards: {
+            let of_playbook = playbook_guards(cell, guard_inputs, probe);
+            guard_inputs.of_domain.iter().cloned().chain(of_playbook).collect()
         },
-        observes: (cell.inventory().mode == Mode::Observe && !guard_inputs.only_reads)
+        observe_mode_playbook: (cell.inventory().mode == Mode::Observe && !guard_inputs.only_reads)
             .then(|| "this playbook".to_owned()),
     }
 }

@@ -23,39 +23,39 @@ use crate::{
     run::reasons::NodeObjection,
 };
 
-/// The guards for repairing one node. If `by_person` is true, omits the guards that are left to the operator who
+/// The guards for repairing one node. If `approver_decides` is true, omits the guards that are left to the operator who
 /// approves the run.
 pub(in crate::cell) fn node_repair_guards(
     cell: &Cell,
     name: &str,
-    most: MaxUnhealthy,
-    by_person: bool,
+    max_unhealthy: MaxUnhealthy,
+    approver_decides: bool,
 ) -> Vec<Guard> {
     let node = cell.node(name);
     let mut guards =
         vec![etcd_health_guard(cell), Guard::LeftAlone(node.map_or(Ok(()), check_not_excluded))];
-    if !by_person {
-        let is_attended =
+    if !approver_decides {
+        let is_claimed =
             |node: &&NodeState| !node.problems.is_empty() && node.is_claimed_by_others();
-        let attended = "The node is cordoned, or another controller is working on it.";
+        let claimed_message = "The node is cordoned, or another controller is working on it.";
         guards.extend(
-            node.filter(is_attended)
-                .map(|_| Guard::LeftAlone(Err((NodeObjection::Claimed, attended.into())))),
+            node.filter(is_claimed)
+                .map(|_| Guard::LeftAlone(Err((NodeObjection::Claimed, claimed_message.into())))),
         );
-        let seen = cell.last_nodes_observation();
+        let observation = cell.last_nodes_observation();
         guards.push(Guard::Unhealthy(check_unhealthy_limits(
-            seen,
+            observation,
             node,
-            most,
+            max_unhealthy,
             &cell.state.disruptions,
         )));
-        let (servers, going) =
-            (seen.map(|seen| &seen.servers).zip(node), departing_hosts(seen, node));
-        let alone =
-            servers.map_or(Ok(()), |(all, node)| check_other_server_ready(all, node, &going));
-        guards.push(Guard::ControlPlane(alone));
+        let (servers, leaving_hosts) =
+            (observation.map(|observation| &observation.servers).zip(node), departing_hosts(observation, node));
+        let other_server_check =
+            servers.map_or(Ok(()), |(all, node)| check_other_server_ready(all, node, &leaving_hosts));
+        guards.push(Guard::ControlPlane(other_server_check));
         guards.push(Guard::Voter(
-            node.map_or(Ok(()), |node| check_quorum_without_node(cell, node, &going)),
+            node.map_or(Ok(()), |node| check_quorum_without_node(cell, node, &leaving_hosts)),
         ));
     }
     guards
@@ -70,11 +70,11 @@ impl Cell {
             self.response(subject.response.as_str()).filter(|it| it.about == RepairComponent::Node);
         reason == Some(Reason::Budget.label())
             && response.zip(subject.node()).is_some_and(|(response, node)| {
-                let most = response.guards.max_unhealthy_nodes;
+                let max_unhealthy = response.guards.max_unhealthy_nodes;
                 check_unhealthy_limits(
                     self.last_nodes_observation(),
                     self.node(node),
-                    most,
+                    max_unhealthy,
                     &self.state.disruptions,
                 )
                 .is_err()
@@ -111,25 +111,25 @@ fn check_not_excluded(node: &NodeState) -> NodeCheck {
 /// Checks the `max_unhealthy_nodes` limits. A node whose state is unknown counts as unhealthy, and so does one that
 /// quorate has taken out of service.
 fn check_unhealthy_limits(
-    seen: Option<&NodesObservation>,
+    observation: Option<&NodesObservation>,
     node: Option<&NodeState>,
-    most: MaxUnhealthy,
+    max_unhealthy: MaxUnhealthy,
     disruptions: &Disruptions,
 ) -> Result<(), String> {
-    let Some(seen) = seen else { return Err("The nodes have not been probed yet.".into()) };
-    if !seen.servers.is_answering() {
+    let Some(observation) = observation else { return Err("The nodes have not been probed yet.".into()) };
+    if !observation.servers.is_answering() {
         return Err(format!(
             "No node is repaired while the API server is unavailable, because the result could not be checked: {}.",
-            seen.servers.reason
+            observation.servers.reason
         ));
     }
-    let Some(nodes) = &seen.nodes else { return Err("The nodes have not been read yet.".into()) };
-    check_group_unhealthy_limit((nodes, disruptions), "the cluster", most.cluster, |_| true)?;
+    let Some(nodes) = &observation.nodes else { return Err("The nodes have not been read yet.".into()) };
+    check_group_unhealthy_limit((nodes, disruptions), "the cluster", max_unhealthy.cluster, |_| true)?;
     match node.and_then(|node| node.node.zone.as_ref()) {
         Some(zone) => check_group_unhealthy_limit(
             (nodes, disruptions),
             &format!("zone {zone}"),
-            most.zone,
+            max_unhealthy.zone,
             |other| other.node.zone.as_ref() == Some(zone),
         ),
         None => Ok(()),
@@ -138,33 +138,33 @@ fn check_unhealthy_limits(
 
 fn check_group_unhealthy_limit(
     (nodes, disruptions): (&Judgement, &Disruptions),
-    place: &str,
-    most: Option<NodeLimit>,
-    is_there: impl Fn(&NodeState) -> bool,
+    group: &str,
+    max_unhealthy: Option<NodeLimit>,
+    is_in_group: impl Fn(&NodeState) -> bool,
 ) -> Result<(), String> {
-    let Some(most) = most else { return Ok(()) };
-    let (mut all, mut unhealthy, mut unknown) = (0, 0, 0);
-    for (name, node) in nodes.nodes.iter().filter(|(_, node)| is_there(node)) {
+    let Some(max_unhealthy) = max_unhealthy else { return Ok(()) };
+    let (mut total, mut unhealthy, mut unknown) = (0, 0, 0);
+    for (name, node) in nodes.nodes.iter().filter(|(_, node)| is_in_group(node)) {
         let is_disrupted = disruptions.nodes.contains_key(name);
         if is_disrupted || node.verdict != NodeVerdict::Excluded {
-            all += 1;
+            total += 1;
             unhealthy += usize::from(is_disrupted || node.verdict != NodeVerdict::Ready);
             unknown += usize::from(!is_disrupted && node.verdict == NodeVerdict::Unknown);
         }
     }
-    let most = most.limit_for_total(all);
-    if unhealthy <= most {
+    let max_unhealthy = max_unhealthy.limit_for_total(total);
+    if unhealthy <= max_unhealthy {
         return Ok(());
     }
-    let together = nodes
+    let shared_cause = nodes
         .shared_cause
         .as_ref()
         .map_or(String::new(), |why| format!(" {}", text::sentence(why)));
     let unhealthy = unhealthy - unknown;
     let unknown = if unknown > 0 { format!(" and {unknown} are unknown") } else { String::new() };
     Err(format!(
-        "{unhealthy} of {all} nodes in {place} are unhealthy{unknown}, more than the {most} that `max_unhealthy_nodes` allows. Look \
-         for a shared cause first, such as the network plugin, a load balancer or a rollout.{together}"
+        "{unhealthy} of {total} nodes in {group} are unhealthy{unknown}, more than the {max_unhealthy} that `max_unhealthy_nodes` allows. Look \
+         for a shared cause first, such as the network plugin, a load balancer or a rollout.{shared_cause}"
     ))
 }
 
@@ -172,22 +172,22 @@ fn check_group_unhealthy_limit(
 /// repair of another node.
 ///
 /// These are the hosts of nodes that are cordoned, under maintenance or being deleted, even if healthy. A control plane
-/// host without a node is included too, since a node can be deleted before its machine. That applies only if `own`, the
-/// node under repair, runs an API server, which shows that control plane hosts register as nodes.
+/// host without a node is included too, since a node can be deleted before its machine. That applies only if
+/// `repaired_node` runs an API server, which shows that control plane hosts register as nodes.
 fn departing_hosts<'s>(
-    seen: Option<&'s NodesObservation>,
-    own: Option<&NodeState>,
+    observation: Option<&'s NodesObservation>,
+    repaired_node: Option<&NodeState>,
 ) -> Vec<&'s HostName> {
-    let Some(seen) = seen else { return Vec::new() };
-    let nodes = seen.nodes.iter().flat_map(|all| all.nodes.values());
-    let taken = nodes
+    let Some(observation) = observation else { return Vec::new() };
+    let nodes = observation.nodes.iter().flat_map(|all| all.nodes.values());
+    let handled_externally = nodes
         .clone()
         .filter(|node| node.is_handled_externally())
         .filter_map(|node| node.host.as_ref());
-    let are_nodes = own.is_some_and(|own| has_api_server(&seen.servers, own));
+    let control_planes_are_nodes = repaired_node.is_some_and(|repaired_node| has_api_server(&observation.servers, repaired_node));
     let has_node = |host: &HostName| nodes.clone().any(|node| node.host.as_ref() == Some(host));
-    let planes = seen.servers.servers.iter().filter_map(|server| server.host.as_ref());
-    taken.chain(planes.filter(|host| are_nodes && !has_node(host))).collect()
+    let control_plane_hosts = observation.servers.servers.iter().filter_map(|server| server.host.as_ref());
+    handled_externally.chain(control_plane_hosts.filter(|host| control_planes_are_nodes && !has_node(host))).collect()
 }
 
 /// Whether the inventory has an API server on a node's host. The control plane label is not enough, because only some
@@ -197,7 +197,7 @@ fn has_api_server(servers: &Servers, node: &NodeState) -> bool {
 }
 
 /// Checks that another API server stays ready without this node.
-fn check_other_server_ready(servers: &Servers, node: &NodeState, going: &[&HostName]) -> NodeCheck {
+fn check_other_server_ready(servers: &Servers, node: &NodeState, leaving_hosts: &[&HostName]) -> NodeCheck {
     if !node.node.control_plane && !has_api_server(servers, node) {
         return Ok(());
     }
@@ -205,12 +205,12 @@ fn check_other_server_ready(servers: &Servers, node: &NodeState, going: &[&HostN
     let known =
         || servers.servers.iter().filter_map(|server| Some((server.host.as_ref()?, server)));
     let others = known().filter(|(host, _)| !is_own(host));
-    let mut staying = others.clone().filter(|(host, _)| !going.contains(host));
+    let mut staying = others.clone().filter(|(host, _)| !leaving_hosts.contains(host));
     if staying.any(|(_, server)| server.status.is_ready() == Some(true)) {
         return Ok(());
     }
     let why = |host| {
-        if going.contains(&host) {
+        if leaving_hosts.contains(&host) {
             ", and its node is under maintenance, deleted, or not matched to that host"
         } else {
             ""
@@ -232,7 +232,7 @@ fn check_other_server_ready(servers: &Servers, node: &NodeState, going: &[&HostN
 }
 
 /// Checks that etcd keeps its quorum without the voters on the node's machine.
-fn check_quorum_without_node(cell: &Cell, node: &NodeState, going: &[&HostName]) -> NodeCheck {
+fn check_quorum_without_node(cell: &Cell, node: &NodeState, leaving_hosts: &[&HostName]) -> NodeCheck {
     let (machines, place) = (cell.machines(), Place::of_node(node));
     if node.host.is_none() && node.node.control_plane && !cell.inventory().etcd.members.is_empty() {
         let text = "This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
@@ -248,36 +248,36 @@ fn check_quorum_without_node(cell: &Cell, node: &NodeState, going: &[&HostName])
             or add an `etcd` section to the cluster's entry.";
         return Err((NodeObjection::UnknownVoters, text.into()));
     };
-    let here = machines.voters_at(place, judgement);
+    let node_voters = machines.voters_at(place, judgement);
     let is_alive = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
-    let needed = here.names.iter().filter(|name| is_alive(name) != Some(false));
+    let needed = node_voters.names.iter().filter(|name| is_alive(name) != Some(false));
     let needed: Vec<MemberName> = needed.map(|&name| name.clone()).collect();
     if needed.is_empty() {
         return Ok(());
     }
     let nodes = machines.nodes.into_iter().flat_map(|all| all.nodes.values());
-    let taken = nodes
+    let handled_externally = nodes
         .filter(|other| other.is_handled_externally() && !Arc::ptr_eq(&other.node, &node.node));
-    let going = going.iter().filter(|host| Some(**host) != node.host.as_ref());
+    let leaving_hosts = leaving_hosts.iter().filter(|host| Some(**host) != node.host.as_ref());
     let departing =
-        taken.map(Place::of_node).chain(going.map(|host| machines.place_of(host.as_str())));
-    let leaving: Vec<_> =
+        handled_externally.map(Place::of_node).chain(leaving_hosts.map(|host| machines.place_of(host.as_str())));
+    let leaving_voters: Vec<_> =
         departing.flat_map(|it| machines.voters_at(it, judgement).names).collect();
     // A departing node may be assumed to run the same voter as this one, and then runs another.
-    let is_counted_twice = here.is_assumed && here.names.iter().any(|it| leaving.contains(it));
-    let stays = |name: &MemberName| !here.names.contains(&name) && !leaving.contains(&name);
+    let is_counted_twice = node_voters.is_assumed && node_voters.names.iter().any(|it| leaving_voters.contains(it));
+    let stays = |name: &MemberName| !node_voters.names.contains(&name) && !leaving_voters.contains(&name);
     let live = judgement.voters.iter().filter(|it| is_alive(it) == Some(true) && stays(it)).count();
     let (live, all) = (live.saturating_sub(is_counted_twice.into()), judgement.voters.len());
     if live > all / 2 {
         return Ok(());
     }
-    let runs = match (&node.host, here.is_assumed) {
+    let voters_clause = match (&node.host, node_voters.is_assumed) {
         (_, true) => "The node may run a voter".to_owned(),
         (Some(host), false) => format!("The node's host {host} runs {}", text::list(&needed)),
         (None, false) => format!("The node runs {}", text::list(&needed)),
     };
     let text = format!(
-        "{runs}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on other hosts (excluding \
+        "{voters_clause}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on other hosts (excluding \
          nodes that are cordoned, under maintenance or deleted). Bring another voter back first."
     );
     Err((NodeObjection::NeededVoters { needed, staying: live, voters: all }, text))

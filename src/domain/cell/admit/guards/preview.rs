@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{GuardInputs, judge_manual_run, playbook_guards};
+use super::{GuardInputs, playbook_guards, with_manual_run_facts};
 use crate::{
     base::time::Time,
     cell::{
@@ -52,20 +52,20 @@ impl Cell {
         let playbook =
             found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
         let plan = self.plan(&playbook, self.setup.rules.manual_params(&playbook.name, params));
-        let mut plan = plan.map_err(|wrong| OperatorCommandError::Invalid(wrong.join("; ")))?;
-        plan.ordered = Some(RequestedRunSettings::default()); // An ordered run can pre-empt a request.
+        let mut plan = plan.map_err(|errors| OperatorCommandError::Invalid(errors.join("; ")))?;
+        plan.ordered = Some(RequestedRunSettings::default()); // Marks the run as manual.
         plan.scope = self.run_scope(&plan, &self.manual_plan_subject(&plan, now), now);
         Ok(ManualPlan { cell: self, now, playbook, plan })
     }
 }
 
 impl ManualPlan<'_> {
-    fn judge<T>(&self, passed_over: &[Reason], judge: impl FnOnce(&Facts<'_>) -> T) -> T {
+    fn judge<T>(&self, overrides: &[Reason], judge: impl FnOnce(&Facts<'_>) -> T) -> T {
         let run_subject = self.cell.manual_plan_subject(&self.plan, self.now);
-        judge_manual_run(
+        with_manual_run_facts(
             self.cell,
             (&self.playbook, &self.plan, &run_subject),
-            passed_over,
+            overrides,
             self.now,
             judge,
         )
@@ -102,12 +102,12 @@ impl ManualPlan<'_> {
             let at_dispatch =
                 GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
             let mut unattended =
-                cell.manual_plan_subject(plan, *now).fault_domain_guards(cell, false);
+                cell.manual_plan_subject(plan, *now).component_guards(cell, /* approver_decides */ false);
             let inputs = GuardInputs { by_person: false, ..at_dispatch };
             unattended.extend(playbook_guards(cell, &inputs, cell.last_observation()));
-            let weighed = unattended.iter().filter(|guard| !facts.declared.contains(guard));
-            let weighed = weighed.map(|guard| GuardResult::from_playbook_guard(guard, *now));
-            (guard_report::results(facts), weighed.collect())
+            let left_to_approver = unattended.iter().filter(|guard| !facts.playbook_guards.contains(guard));
+            let left_to_approver = left_to_approver.map(|guard| GuardResult::from_playbook_guard(guard, *now));
+            (guard_report::results(facts), left_to_approver.collect())
         })
     }
 }

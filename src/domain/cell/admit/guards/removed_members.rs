@@ -93,9 +93,9 @@ impl Cell {
         &'a self,
         judgement: &'a Judgement,
     ) -> impl Iterator<Item = RemovedMember<'a>> {
-        let is_moving =
+        let has_voter_without_host =
             judgement.members.values().any(|one| one.voter && one.host.as_str().is_empty());
-        self.removals(judgement).filter(move |one| one.by.is_some() || !is_moving)
+        self.removals(judgement).filter(move |one| one.by.is_some() || !has_voter_without_host)
     }
 
     /// Holds back a response's playbook that would add a member which may have been removed on purpose.
@@ -111,19 +111,19 @@ impl Cell {
         };
         // A playbook that replaces a member may add the new one: the operator asked for that by listing it in the
         // inventory.
-        let is_move = playbook.destroys == DestructionLevel::Member;
+        let replaces_member = playbook.destroys == DestructionLevel::Member;
         let mut removals = self.removals(&self.last_observation()?.judgement);
         let removal =
-            removals.find(|one| is_named(one.member) && (one.by.is_some() || !is_move))?;
+            removals.find(|one| is_named(one.member) && (one.by.is_some() || !replaces_member))?;
         adds_members(&playbook.steps).then(|| Guard::Removed(removal.describe_cause()))
     }
 
     fn removals<'a>(&'a self, judgement: &'a Judgement) -> impl Iterator<Item = RemovedMember<'a>> {
         let capabilities = self.inventory().etcd.capabilities();
-        let applies =
+        let can_detect_removals =
             judgement.voters_current && capabilities.contains(&PlatformCapability::ControlMembers);
         let missing =
-            judgement.members.iter().filter(move |(_, one)| applies && one.started.is_none());
+            judgement.members.iter().filter(move |(_, one)| can_detect_removals && one.started.is_none());
         missing.filter_map(move |(member, _)| {
             let by = match self.state.last_membership_run(member) {
                 Some(run) if run.finished.is_none() => return None,
@@ -140,10 +140,10 @@ impl Cell {
     /// add the member back. A member that an unfinished repair took out is then not added automatically either, because
     /// an operator may have added it since and removed it again on purpose.
     fn has_unexplained_departure(&self) -> bool {
-        let Some(row) = self.probes.last_known.as_deref() else { return true };
-        row.given_up.last().is_some_and(|(cluster, id)| {
-            let is_its = |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
-            *cluster == row.voters.cluster_id && !self.state.runs.values().any(is_its)
+        let Some(last_known) = self.probes.last_known.as_deref() else { return true };
+        last_known.given_up.last().is_some_and(|(cluster, id)| {
+            let removed_it_to_rejoin = |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
+            *cluster == last_known.voters.cluster_id && !self.state.runs.values().any(removed_it_to_rejoin)
         })
     }
 }

@@ -21,10 +21,10 @@ impl Cell {
         };
         let history = ActionHistory::of(run, &self.setup.catalogue);
         // Notes from the search for backups, such as a corrupt object or an unreachable bucket.
-        let notes = run.steps.iter().filter_map(|(path, row)| {
+        let notes = run.steps.iter().filter_map(|(path, step_run)| {
             let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
             let output =
-                row.output().filter(|_| is_note && history.precedes_survivor_choice(row))?;
+                step_run.output().filter(|_| is_note && history.precedes_survivor_choice(step_run))?;
             output["note"].as_str().map(str::to_owned)
         });
         let with_data =

@@ -1,4 +1,4 @@
-//! Decides whether a silence holds an incident.
+//! Decides whether an Alertmanager silence covers an incident's alerts, which blocks its repair.
 //!
 //! An alert that Alertmanager has delivered settles the question. Otherwise, if probes open the response's incidents,
 //! the last known silences are tested against the alerts that would fire. The response's `silenced_by` says which of
@@ -31,13 +31,13 @@ const MANY_ALERTS: usize = 1000;
 const NAMED_SILENCES_MAX: usize = 3;
 
 impl Cell {
-    /// Adopts the result of reading the silences. The last known ones hold until others are listed, and so do the
+    /// Adopts the result of reading the silences. The last known ones are kept until others are listed, and so are the
     /// target labels.
     pub(in crate::cell) fn adopt_silences(&mut self, reading: &SilenceReading) {
         let before = self.signals.silences.as_ref();
-        let is_new = |asked: Time| before.is_none_or(|before| before.asked <= asked);
+        let is_latest = |asked: Time| before.is_none_or(|before| before.asked <= asked);
         match reading {
-            SilenceReading::Listed(listed) if is_new(listed.asked) => {
+            SilenceReading::Listed(listed) if is_latest(listed.asked) => {
                 let mut known = listed.clone();
                 for (name, labels) in before.iter().flat_map(|before| &before.targets) {
                     let targets = &mut Arc::make_mut(&mut known).targets;
@@ -46,7 +46,7 @@ impl Cell {
                 self.probes.unreadable_silences.take_if(|failure| failure.asked <= known.asked);
                 self.signals.silences = Some(known);
             }
-            SilenceReading::Unreadable(failure) if is_new(failure.asked) => {
+            SilenceReading::Unreadable(failure) if is_latest(failure.asked) => {
                 self.probes.unreadable_silences = Some(failure.clone());
             }
             SilenceReading::Listed(_)
@@ -68,7 +68,7 @@ impl Cell {
             || self.has_open_incident_or_run()
     }
 
-    /// Whether a silence holds the subject's incident.
+    /// Whether a silence blocks the repair of the subject.
     pub(super) fn is_silenced(
         &self,
         response: &Response,
@@ -96,7 +96,7 @@ impl Cell {
         self.silence_coverage(response, subject, &signals, now) == Coverage::Yes
     }
 
-    /// Why a repair of the subject needs approval, if quorate cannot tell whether a silence holds it.
+    /// Why a repair of the subject needs approval, if quorate cannot tell whether a silence covers its alerts.
     pub(in crate::cell) fn reason_to_ask_for_silence(
         &self,
         subject: &Subject,
@@ -109,13 +109,13 @@ impl Cell {
             self.unreadable_silences_cause(response, subject, &signals, now).or_else(|| {
                 let is_in_doubt = response.is_watched_in(self.inventory())
                     && self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown;
-                is_in_doubt.then(|| self.doubt_cause(response, subject, &signals, now))
+                is_in_doubt.then(|| self.possible_silence_cause(response, subject, &signals, now))
             })?;
         Some(format!("{cause} Check that nobody is working on the cluster."))
     }
 
     /// Names the silences that may cover the fault.
-    fn doubt_cause(
+    fn possible_silence_cause(
         &self,
         response: &Response,
         subject: &Subject,
@@ -171,13 +171,13 @@ impl Cell {
         let failure = self.probes.unreadable_silences.as_ref()?;
         let triggers = self.triggering_signals(response, subject, signals, now);
         let is_trigger = |name: &str| triggers.iter().any(|signal| signal.name == name);
-        let is_settled = self.signals.alerts_of(subject).into_iter().any(|alert| {
+        let has_unsilenced_alert = self.signals.alerts_of(subject).into_iter().any(|alert| {
             alert.firing
                 && !alert.silenced
                 && alert.seen_at >= failure.asked
                 && response.matching_signals(&alert.labels).any(is_trigger)
         });
-        (!is_settled).then(|| {
+        (!has_unsilenced_alert).then(|| {
             format!("Alertmanager has answered, but its silences cannot be read ({}).", failure.why)
         })
     }
@@ -224,7 +224,7 @@ impl Cell {
         now: Time,
     ) -> Vec<&'s Signal> {
         let mut bindings = response_bindings(self, subject, signals, now);
-        let opens = |chosen: &&Signal| {
+        let can_open_incident = |chosen: &&Signal| {
             let assumed = signals.iter().map(|signal| {
                 let firing = if signal.name == chosen.name { MANY_ALERTS } else { 0 };
                 (signal.name.as_str(), signal_value(&Signal { firing, ..signal.clone() }, now))
@@ -232,7 +232,7 @@ impl Cell {
             bindings.values.insert("signals".into(), Value::map(assumed));
             response.when.eval_bool(&bindings) != Ok(false)
         };
-        let triggers: Vec<_> = signals.iter().filter(opens).collect();
+        let triggers: Vec<_> = signals.iter().filter(can_open_incident).collect();
         if triggers.is_empty() { signals.iter().collect() } else { triggers }
     }
 
@@ -244,7 +244,7 @@ impl Cell {
         subject: &Subject,
         about: RepairComponent,
     ) -> Coverage {
-        let cluster = &self.inventory().matches;
+        let cluster_matchers = &self.inventory().matches;
         let of_target = |target: Option<&Labels>| {
             let of_silence = |silence: &Silence| {
                 silence.covers(fault, |name| {
@@ -254,10 +254,10 @@ impl Cell {
                     let named = Some(subject.cluster.as_str())
                         .filter(|own| name == "cluster" && silence.matchers.allows(name, own));
                     let own = own.map(|(_, value)| value.as_str());
-                    own.or_else(|| cluster.required_value(name)).or(scraped).or(named)
+                    own.or_else(|| cluster_matchers.required_value(name)).or(scraped).or(named)
                 })
             };
-            let silences = silences.iter().filter(|silence| silence.may_overlap(cluster));
+            let silences = silences.iter().filter(|silence| silence.may_overlap(cluster_matchers));
             silences.copied().map(of_silence).max().unwrap_or(Coverage::No)
         };
         let members =

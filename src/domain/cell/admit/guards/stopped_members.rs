@@ -52,8 +52,8 @@ impl Cell {
         }
         let causes = self.stop_causes(incident);
         let names = |wanted: StopCause| {
-            let such: Vec<_> = causes.iter().filter(|(_, cause)| *cause == wanted).collect();
-            (!such.is_empty()).then(|| text::list(such.iter().map(|(name, _)| name)))
+            let matching: Vec<_> = causes.iter().filter(|(_, cause)| *cause == wanted).collect();
+            (!matching.is_empty()).then(|| text::list(matching.iter().map(|(name, _)| name)))
         };
         let stopped = names(StopCause::CleanStop);
         let decision = self.decide_mode(plan.playbook.as_str(), Trigger::Schedule(None), []);

@@ -64,8 +64,8 @@ impl Cell {
         probe: Option<&Observation>,
         member: &MemberName,
     ) -> bool {
-        let stored = self.probes.last_known.as_deref();
-        let listed = stored.and_then(|stored| stored.voters.members.get(member));
+        let last_known = self.probes.last_known.as_deref();
+        let listed = last_known.and_then(|last_known| last_known.voters.members.get(member));
         let readings = probe.and_then(|probe| probe.evidence.members.get(member));
         let is_observed = readings.is_some_and(|readings| {
             // A host that reports on the process, running or not, lets the fence be verified.
@@ -105,18 +105,18 @@ impl Cell {
         let by_journal = self
             .unrestored_data_from_journal()
             .filter(|moved| state(moved).is_some_and(|one| one.data != Some(DataState::Present)));
-        let open = self.state.control_plane_run().map(|run| run.id);
-        let by_hosts = probe.quarantined.iter().filter(|(_, run)| Some(*run) != open);
+        let open_run = self.state.control_plane_run().map(|run| run.id);
+        let by_hosts = probe.quarantined.iter().filter(|(_, run)| Some(*run) != open_run);
         let by_hosts = by_hosts.map(|(name, run)| MovedMemberData {
             member: name.as_str(),
             run: *run,
             place: "old",
         });
         let is_reachable = |host| probe.evidence.hosts.get(host).is_some_and(|host| host.reachable);
-        let counts = |moved: &MovedMemberData<'_>| {
+        let is_on_reachable_voter = |moved: &MovedMemberData<'_>| {
             state(moved).is_some_and(|one| one.voter && is_reachable(&one.host))
         };
-        by_journal.chain(by_hosts).filter(counts).collect()
+        by_journal.chain(by_hosts).filter(is_on_reachable_voter).collect()
     }
 
     /// Where the data is that earlier runs have moved aside and not put back.
@@ -131,14 +131,14 @@ impl Cell {
     }
 
     fn data_restore_advice(&self, moved: MovedMemberData<'_>) -> String {
-        let then = match self.state.runs.get(&moved.run) {
+        let lead_in = match self.state.runs.get(&moved.run) {
             None => UNKNOWN_RUN_WARNING,
             Some(run) if run.past_return.is_some() => REBUILT_MEMBER_WARNING,
             Some(_) => "To use that data",
         };
         format!(
             "{moved}. With a `wal_dir`, the WAL is under the same path beside that directory. This may be the newest \
-             data, and this run does not read it. Deny the request unless an exact copy is already in place. {then}: \
+             data, and this run does not read it. Deny the request unless an exact copy is already in place. {lead_in}: \
              stop {0}, move any etcd data in its directories aside without deleting it, and move the old data back. \
              Then remove that run's block (`quorate doctor` shows the command) and start {0}, so that the next \
              attempt reads the data.",
@@ -149,9 +149,9 @@ impl Cell {
     /// The data that finished runs moved aside since the last quorum and did not move back. For pods this is the only
     /// source, because probes cannot read their volumes.
     fn unrestored_data_from_journal(&self) -> impl Iterator<Item = MovedMemberData<'_>> {
-        let read = self.probes.last_known.as_deref().map(|stored| stored.at);
+        let last_quorum_at = self.probes.last_known.as_deref().map(|last_known| last_known.at);
         let runs = self.state.runs.values();
-        let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > read);
+        let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > last_quorum_at);
         let moved = runs.flat_map(|run| {
             parking::pending_cleanup_entries(run).into_iter().map(move |(key, _)| (run, key))
         });
@@ -167,13 +167,13 @@ impl Cell {
     /// The warning for a rebuild that relies only on attestations that voters are off.
     fn attestation_only_warning(&self, probe: Option<&Observation>) -> Option<String> {
         let members = probe.into_iter().flat_map(|probe| &probe.judgement.members);
-        let given_up = members.filter(|(name, state)| {
+        let attested_unobserved = members.filter(|(name, state)| {
             let is_attested = state.permanence == Some(Permanence::Attested);
             state.voter && is_attested && self.may_run_unobserved(probe, name)
         });
         let descriptions: Vec<String> =
-            given_up.map(|(name, _)| last_readings_summary(probe, name)).collect();
-        let stored = self.probes.last_known.as_deref()?;
+            attested_unobserved.map(|(name, _)| last_readings_summary(probe, name)).collect();
+        let last_known = self.probes.last_known.as_deref()?;
         (!descriptions.is_empty()).then(|| {
             format!(
                 "quorate cannot confirm that these attested members are off: {}. They were voters when the cluster \
@@ -181,8 +181,8 @@ impl Cell {
                  writes to one of them will be lost. Make sure that they are powered off before you approve: a \
                  machine that refuses connections is still on, and members without data can start an empty cluster.",
                 descriptions.join("; "),
-                text::time(stored.at),
-                stored.voters.revision
+                text::time(last_known.at),
+                last_known.voters.revision
             )
         })
     }

@@ -107,10 +107,10 @@ fn earlier_match(
     index: usize,
     playbook: Option<&PlaybookName>,
 ) -> Option<usize> {
-    let own = cluster.policy[index].nodes.as_ref();
+    let own_nodes = cluster.policy[index].nodes.as_ref();
     cluster.policy[..index].iter().position(|earlier| {
         playbook.map_or(earlier.playbooks.is_empty(), |name| earlier.has_playbook(name))
-            && earlier.nodes.as_ref().is_none_or(|wide| own.is_some_and(|own| wide.covers(own)))
+            && earlier.nodes.as_ref().is_none_or(|earlier_nodes| own_nodes.is_some_and(|own_nodes| earlier_nodes.covers(own_nodes)))
     })
 }
 
@@ -121,10 +121,10 @@ fn playbook_warning(
 ) -> Option<(String, &'static str)> {
     let (entry, name) = (&cluster.policy[index], &playbook.name);
     let responses = rules.responses.values();
-    let mut users = responses.filter(|one| one.ladder.iter().any(|rung| rung.playbook == *name));
+    let mut using_responses = responses.filter(|one| one.ladder.iter().any(|rung| rung.playbook == *name));
     let is_about_node =
-        takes_node(playbook) || users.clone().any(|one| one.about == RepairComponent::Node);
-    let trigger = users.next().map_or(Trigger::Manual(None), |one| Trigger::Schedule(Some(one)));
+        takes_node(playbook) || using_responses.clone().any(|one| one.about == RepairComponent::Node);
+    let trigger = using_responses.next().map_or(Trigger::Manual(None), |one| Trigger::Schedule(Some(one)));
     let always_asks = ModeQuery { cluster, catalogue, playbook, trigger }.reason_to_always_ask();
     let remove = "remove it from this entry";
     let (cause, help) = if let Some(first) = earlier_match(cluster, index, Some(name)) {
@@ -197,14 +197,14 @@ pub fn override_notes(
             DestructionLevel::Member | DestructionLevel::Data => format!("{} (in `auto` mode)", playbook.name),
         });
         let mut text = format!("The override {name} lets {} run without approval.", text::list(names));
-        let is_blind = |(rung, playbook): &&(&Rung, &Playbook)| {
+        let still_needs_approval = |(rung, playbook): &&(&Rung, &Playbook)| {
             cluster.is_some_and(|cluster| {
                 let query = ModeQuery { cluster, catalogue, playbook, trigger: Trigger::Rung(rung) };
                 query.has_role(Role::Defragment)
                     && (!cluster.etcd.has_host_access() || cluster.etcd.members.len() < 3)
             })
         };
-        if let Some((_, playbook)) = rungs.iter().find(is_blind) {
+        if let Some((_, playbook)) = rungs.iter().find(still_needs_approval) {
             text = format!(
                 "{text} Unless etcd is full, {} still asks without host access or with fewer than three members. A \
                  `policy` entry that names it accepts that.",

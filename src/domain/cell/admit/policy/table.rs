@@ -130,7 +130,7 @@ impl ModeQuery<'_> {
             is_first.then_some((entry.nodes.clone(), node))
         });
         let rows = selected.chain([(None, NodeFacts::Unselected)]).map(|(nodes, node)| {
-            let ModeDecision { mode, by } = self.foresee(self.decide(node), response);
+            let ModeDecision { mode, by } = self.adjust_for_run_checks(self.decide(node), response);
             PolicyRow {
                 playbook: self.playbook.name.clone(),
                 started_by: Vec::new(),
@@ -144,7 +144,7 @@ impl ModeQuery<'_> {
     }
 
     /// Adds what the run itself will find: that it has nothing to ask about, or a risk that is always there.
-    fn foresee(&self, decision: ModeDecision, response: Option<&Response>) -> ModeDecision {
+    fn adjust_for_run_checks(&self, decision: ModeDecision, response: Option<&Response>) -> ModeDecision {
         let Self { cluster, playbook, .. } = *self;
         let changes_nothing = playbook.destroys == DestructionLevel::Nothing
             && playbook.outline.approval_sections.is_empty()
@@ -152,9 +152,9 @@ impl ModeQuery<'_> {
         if decision.mode == Mode::Propose && changes_nothing {
             return ModeDecision::new(Mode::Auto, Decider::Engine("it changes nothing"));
         }
-        let is_full = response.is_some_and(|one| Impact::of_response(&one.name) == Impact::Outage);
+        let is_outage = response.is_some_and(|one| Impact::of_response(&one.name) == Impact::Outage);
         let voters = Some(cluster.etcd.members.len()).filter(|count| *count > 0);
-        let risks = DefragmentationRisks::find(cluster, &decision, is_full, voters);
+        let risks = DefragmentationRisks::find(cluster, &decision, is_outage, voters);
         let defragments =
             playbook.destroys == DestructionLevel::Nothing && self.has_role(Role::Defragment);
         match risks.summary().filter(|_| defragments && decision.mode == Mode::Auto) {

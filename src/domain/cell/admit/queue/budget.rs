@@ -119,9 +119,9 @@ pub(super) struct BudgetUsage<'c> {
     /// The nodes that were disrupted without approval in the last hour.
     recent: BTreeSet<&'c NodeName>,
     /// The nodes that working runs may disrupt without approval.
-    upcoming: BTreeSet<&'c NodeName>,
+    reserved_unattended: BTreeSet<&'c NodeName>,
     /// Whether budget may be freed without an operator, because a disruptive run is working or has only just ended.
-    is_in_use: bool,
+    may_free_itself: bool,
     /// The number of nodes in each zone, counted on first use.
     zone_sizes: OnceCell<BTreeMap<&'c Arc<str>, usize>>,
 }
@@ -135,8 +135,8 @@ impl<'c> BudgetUsage<'c> {
             cell,
             counted: counted.collect(),
             recent: disruptions.recently_unattended(now).collect(),
-            upcoming: BTreeSet::new(),
-            is_in_use: disruptions.nodes.values().any(|one| {
+            reserved_unattended: BTreeSet::new(),
+            may_free_itself: disruptions.nodes.values().any(|one| {
                 let has_ended =
                     cell.state.runs.get(&one.run).is_some_and(|run| run.finished.is_some());
                 has_ended && !cell.is_end_observed(one)
@@ -153,10 +153,10 @@ impl<'c> BudgetUsage<'c> {
 
     pub(super) fn reserve(&mut self, nodes: &'c BTreeSet<NodeName>, is_unattended: bool) {
         for name in nodes {
-            self.is_in_use = true;
+            self.may_free_itself = true;
             let placement = self.placement(name);
             self.counted.entry(name).or_insert(placement);
-            self.upcoming.extend(is_unattended.then_some(name));
+            self.reserved_unattended.extend(is_unattended.then_some(name));
         }
     }
 
@@ -170,14 +170,14 @@ impl<'c> BudgetUsage<'c> {
         let shortage = self.shortage(nodes).or_else(|| {
             let limit = self.cell.hourly_disruption_limit();
             let new = self.count_new_this_hour(nodes);
-            (new > 0 && self.recent.union(&self.upcoming).count() + new > limit)
+            (new > 0 && self.recent.union(&self.reserved_unattended).count() + new > limit)
                 .then_some(BudgetShortage::Hourly { limit })
         })?;
-        Some(Wait::Budget { shortage, needs_operator: !self.is_in_use })
+        Some(Wait::Budget { shortage, needs_operator: !self.may_free_itself })
     }
 
     /// Those of `nodes` that do not count against the budget yet.
-    fn added<'n>(&self, nodes: &'n BTreeSet<NodeName>) -> impl Iterator<Item = &'n NodeName> {
+    fn not_yet_counted<'n>(&self, nodes: &'n BTreeSet<NodeName>) -> impl Iterator<Item = &'n NodeName> {
         nodes.iter().filter(|name| !self.counted.contains_key(name))
     }
 
@@ -213,28 +213,28 @@ impl<'c> BudgetUsage<'c> {
     }
 
     fn shortage(&self, nodes: &BTreeSet<NodeName>) -> Option<BudgetShortage> {
-        let added: Vec<Placement<'_>> =
-            self.added(nodes).map(|name| self.placement(name)).collect();
-        let used_by = |is_meant: &dyn Fn(Placement<'_>) -> bool| {
+        let not_yet_counted: Vec<Placement<'_>> =
+            self.not_yet_counted(nodes).map(|name| self.placement(name)).collect();
+        let used_by = |is_included: &dyn Fn(Placement<'_>) -> bool| {
             list_nodes(
-                self.counted.iter().filter(|(_, one)| is_meant(**one)).map(|(name, _)| *name),
+                self.counted.iter().filter(|(_, one)| is_included(**one)).map(|(name, _)| *name),
             )
         };
-        let all = || self.counted.values().chain(&added);
+        let all = || self.counted.values().chain(&not_yet_counted);
         let limit = self.cell.disruption_limit();
         if !nodes.is_empty() && all().count() > limit {
             return Some(BudgetShortage::Nodes { zone: None, limit, used: used_by(&|_| true) });
         }
-        added.iter().find_map(|(zone, is_ready)| {
+        not_yet_counted.iter().find_map(|(zone, is_ready)| {
             let zone = (*zone)?;
             let limit = self.zone_limit(zone);
-            if all().filter(|one| one.0 == Some(zone)).count() > limit {
-                let used = used_by(&|one| one.0 == Some(zone));
+            if all().filter(|(its_zone, _)| *its_zone == Some(zone)).count() > limit {
+                let used = used_by(&|(its_zone, _)| its_zone == Some(zone));
                 return Some(BudgetShortage::Nodes { zone: Some(zone.clone()), limit, used });
             }
             let other = all()
-                .filter(|one| *is_ready && one.1)
-                .find_map(|one| one.0.filter(|it| *it != zone))?;
+                .filter(|(_, was_ready)| *is_ready && *was_ready)
+                .find_map(|(its_zone, _)| its_zone.filter(|it| *it != zone))?;
             let used = used_by(&|one| one == (Some(other), true));
             let used = if used.is_empty() { "this repair".to_owned() } else { used };
             Some(BudgetShortage::OtherZone { zone: other.clone(), used })
@@ -385,8 +385,8 @@ impl CellDraft {
             run.plan.scope.disrupts.contains(name).then_some((name, &state.node.uid))
         };
         let Some((node, uid)) = named.or_else(of_host) else { return };
-        let before = self.cell.state.disruptions.nodes.get(node).filter(|one| one.uid == *uid);
-        let mut disruption = before.cloned().unwrap_or_else(|| {
+        let recorded = self.cell.state.disruptions.nodes.get(node).filter(|one| one.uid == *uid);
+        let mut disruption = recorded.cloned().unwrap_or_else(|| {
             let (zone, was_ready) = BudgetUsage::new(&self.cell, self.now).placement(node);
             DisruptedNode {
                 run: run.id,
@@ -402,7 +402,7 @@ impl CellDraft {
         let spec = self.cell.setup.catalogue.get(call.action.as_str());
         disruption.was_switched_off |= spec.is_some_and(|spec| spec.role == Some(Role::PowerOff));
         disruption.taints.extend(call.text("key").map(str::to_owned));
-        if before != Some(&disruption) {
+        if recorded != Some(&disruption) {
             let (node, approved) = (node.clone(), run.approval.is_some());
             let event = DisruptionEvent::NodeDisrupted { node, disruption, approved };
             self.apply_record(Record::DisruptionChanged(event));

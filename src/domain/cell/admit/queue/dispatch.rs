@@ -70,9 +70,9 @@ impl CellDraft {
     fn record_wait(&mut self, entry: &QueueEntry) {
         let Waiter::Incident(id) = entry.waiter else { return };
         let (action, reason) = entry.wait.action_and_reason();
-        let standing = self.incident(id).and_then(|incident| incident.decision.as_ref());
-        let is_recorded = standing.is_some_and(|standing| {
-            standing.action == action.label() && standing.reason.as_deref() == Some(reason.label())
+        let current = self.incident(id).and_then(|incident| incident.decision.as_ref());
+        let is_recorded = current.is_some_and(|current| {
+            current.action == action.label() && current.reason.as_deref() == Some(reason.label())
         });
         let response =
             self.cell.response(entry.response.as_str()).filter(|_| !is_recorded).cloned();

@@ -99,7 +99,7 @@ struct Candidate<'c> {
     /// Whether it waits for room in the budget. A manual run requests approval instead.
     obeys_budget: bool,
     /// Whether it counts towards its response's `concurrency`.
-    takes_slot: bool,
+    counts_towards_concurrency: bool,
     is_outdated: bool,
 }
 
@@ -160,10 +160,10 @@ impl Cell {
 
     /// Whether a queued repair needs the control plane or the whole cluster, and waits only for working runs.
     pub(in crate::cell) fn is_wide_repair_queued(&self) -> bool {
-        let idle = self.queue.waiting.iter().filter(|entry| entry.may_be_overtaken);
-        let idle: BTreeSet<Waiter> = idle.map(|entry| entry.waiter).collect();
+        let overtakable = self.queue.waiting.iter().filter(|entry| entry.may_be_overtaken);
+        let overtakable: BTreeSet<Waiter> = overtakable.map(|entry| entry.waiter).collect();
         self.queued_requests()
-            .any(|(waiter, request)| request.scope.is_wide() && !idle.contains(&waiter))
+            .any(|(waiter, request)| request.scope.is_wide() && !overtakable.contains(&waiter))
     }
 
     /// Works out which queued incidents and runs may start now, and why the others wait.
@@ -193,8 +193,8 @@ impl Cell {
         review
     }
 
-    /// The candidates by priority, then by fewest earlier runs, then by the oldest confirmation. Within a priority, runs
-    /// precede incidents, because an operator may be watching them.
+    /// The candidates by priority, then by fewest earlier runs, then by the oldest confirmation. Within a priority,
+    /// runs precede incidents, because an operator may be watching them.
     fn ordered_candidates<'c>(&'c self, open: &'c [OpenRun<'c>], now: Time) -> Vec<Candidate<'c>> {
         let runs = open.iter().filter(|one| self.needs_admission(one.run)).map(|one| {
             let since = one.run.queued_since();
@@ -205,7 +205,7 @@ impl Cell {
                 seniority: (0, since),
                 will_act: one.will_act(),
                 obeys_budget: one.request.is_unattended && one.run.incident.is_some(),
-                takes_slot: self.takes_slot(one.run),
+                counts_towards_concurrency: self.counts_towards_concurrency(one.run),
                 is_outdated: false,
             }
         });
@@ -218,7 +218,7 @@ impl Cell {
                 seniority: (incident.runs.len(), incident.confirmed_at.unwrap_or(queued.since)),
                 will_act: queued.request.is_unattended,
                 obeys_budget: queued.request.is_unattended,
-                takes_slot: true,
+                counts_towards_concurrency: true,
                 is_outdated: queued.is_outdated,
             })
         });
@@ -262,13 +262,13 @@ impl<'c> Allocation<'c> {
         let mut allocation =
             Self { cell, open, ahead: Vec::new(), working: BTreeMap::new(), budget };
         for one in open.iter().filter(|one| one.holds_locks && !one.run.waits_for_operator()) {
-            allocation.count_as_working(&one.request, one.will_act(), cell.takes_slot(one.run));
+            allocation.count_as_working(&one.request, one.will_act(), cell.counts_towards_concurrency(one.run));
         }
         allocation
     }
 
-    fn count_as_working(&mut self, request: &'c RunRequest, will_act: bool, takes_slot: bool) {
-        *self.working.entry(&request.subject.response).or_default() += usize::from(takes_slot);
+    fn count_as_working(&mut self, request: &'c RunRequest, will_act: bool, counts_towards_concurrency: bool) {
+        *self.working.entry(&request.subject.response).or_default() += usize::from(counts_towards_concurrency);
         if will_act {
             self.budget.reserve(&request.scope.disrupts, request.is_unattended);
         }
@@ -294,12 +294,12 @@ impl<'c> Allocation<'c> {
         let limit = self
             .cell
             .concurrency_limit(response)
-            .filter(|limit| candidate.takes_slot && working >= *limit);
+            .filter(|limit| candidate.counts_towards_concurrency && working >= *limit);
         if let Some(wait) = limit.map(|limit| Wait::Concurrency { limit }).or(budget) {
             return Some((wait, true));
         }
         self.ahead.push((waiter, request));
-        self.count_as_working(request, candidate.will_act, candidate.takes_slot);
+        self.count_as_working(request, candidate.will_act, candidate.counts_towards_concurrency);
         candidate.is_outdated.then_some((Wait::Probe, false))
     }
 
@@ -314,8 +314,8 @@ impl<'c> Allocation<'c> {
             Some((wait?, one.run.waits_for_operator()))
         });
         // A candidate that waits for a run of its own subject reserves nothing, because that run may itself be queued.
-        let blocking = blocking.map(|(wait, is_idle)| {
-            let may_be_overtaken = is_idle || matches!(wait, Wait::Subject(_));
+        let blocking = blocking.map(|(wait, waits_for_operator)| {
+            let may_be_overtaken = waits_for_operator || matches!(wait, Wait::Subject(_));
             (wait, may_be_overtaken)
         });
         blocking.min_by_key(|(_, may_be_overtaken)| !may_be_overtaken).or_else(|| {

@@ -47,11 +47,11 @@ pub(in crate::cell) struct RunRequest {
     pub(in crate::cell) always_asks: bool,
     /// Whether the run works without an approval.
     pub(super) is_unattended: bool,
-    /// How much the fault matters that a repair of etcd is for.
+    /// The impact of the fault that it repairs. A lower value is more severe.
     pub(in crate::cell) impact: Impact,
     is_backup: bool,
-    /// Whether an attestation answers its approval request.
-    is_attested: bool,
+    /// Whether it is a manual or scheduled run whose approval request only an attestation can answer.
+    needs_attestation: bool,
 }
 
 impl RunRequest {
@@ -63,12 +63,12 @@ impl RunRequest {
         holder.lock_against(&self.scope)
     }
 
-    /// Whether this request may pass an open run that has only requested approval. A more urgent repair of etcd may, and
-    /// so may what needs no approval itself: an equally urgent repair, or a retry in the same incident.
+    /// Whether this request may pass an open run that has only requested approval. A more urgent repair of etcd may,
+    /// and so may what needs no approval itself: an equally urgent repair, or a retry in the same incident.
     /// An operator's release of a node's pods passes the other repairs of that node.
     fn overtakes(&self, open: &OpenRun<'_>) -> bool {
         let other = &open.request;
-        if self.is_attested {
+        if self.needs_attestation {
             return !open.run.plan.needs_attestation();
         }
         if self.subject == other.subject {
@@ -79,8 +79,8 @@ impl RunRequest {
         self.about == RepairComponent::Etcd && self.about == other.about && is_urgent
     }
 
-    /// Whether two requests are about the same thing, even if their responses differ. An open run keeps its subject even
-    /// while it holds no lock, so that operators never get two competing approval requests.
+    /// Whether two requests are about the same thing, even if their responses differ. An open run keeps its subject
+    /// even while it holds no lock, so that operators never get two competing approval requests.
     fn shares_subject_with(&self, other: &Self) -> bool {
         let are_repairs = !self.scope.locks.is_empty() && !other.scope.locks.is_empty();
         let is_whole_component = matches!(
@@ -108,11 +108,11 @@ impl OpenRun<'_> {
     pub(super) fn blocks(&self, request: &RunRequest) -> Option<Wait> {
         let is_overtaken =
             || !self.holds_locks && self.run.is_awaiting_approval() && request.overtakes(self);
-        let shares = || {
+        let subject_wait = || {
             (request.shares_subject_with(&self.request) && !is_overtaken())
                 .then_some(Wait::Subject(self.run.id))
         };
-        self.blocks_by_lock(request).or_else(shares).filter(|_| !self.lets_backup_pass(request))
+        self.blocks_by_lock(request).or_else(subject_wait).filter(|_| !self.lets_backup_pass(request))
     }
 
     /// A backup only reads the cluster, so it passes a request that has changed nothing, even one that holds locks.
@@ -152,7 +152,7 @@ impl Cell {
             is_unattended: false,
             impact: Impact::of_response(&run_subject.subject.response),
             is_backup: false,
-            is_attested: false,
+            needs_attestation: false,
         }
     }
 
@@ -185,7 +185,7 @@ impl Cell {
         RunRequest {
             always_asks: run_subject.always_needs_approval(plan),
             is_unattended: mode == Mode::Auto,
-            is_attested: plan.ordered.is_some() && plan.needs_attestation(),
+            needs_attestation: plan.ordered.is_some() && plan.needs_attestation(),
             is_backup: plan.is_routine() && !plan.is_scheduled_upkeep(),
             ..self.run_request(run_subject, plan.destroys, plan.scope.clone())
         }
@@ -215,6 +215,7 @@ impl Cell {
     }
 
     pub(in crate::cell) fn request_of_run(&self, run: &Run) -> RunRequest {
+        // An approved run is not unattended, whichever mode it started in.
         let mode = if run.approval.is_some() { Mode::Propose } else { run.mode.into() };
         self.plan_request(&self.subject_of_run(run), &run.plan, mode)
     }

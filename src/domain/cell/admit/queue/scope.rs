@@ -108,7 +108,7 @@ impl Cell {
 
     /// Whether a run counts towards its response's `concurrency`. Releasing the pods of a dead node takes no capacity
     /// away, so it does not once it is approved. Nor does the wait for such a node to return.
-    pub(super) fn takes_slot(&self, run: &Run) -> bool {
+    pub(super) fn counts_towards_concurrency(&self, run: &Run) -> bool {
         !self.plan_has_role(&run.plan, Role::AwaitPodsGone)
             || (run.approval.is_none()
                 && !ActionHistory::of(run, &self.setup.catalogue)
@@ -172,12 +172,12 @@ impl Cell {
         now: Time,
         locks: &mut BTreeSet<Lock>,
     ) -> bool {
-        let (known, mut are_known) = (self.planning_bindings(params, now), true);
+        let (known, mut are_hosts_known) = (self.planning_bindings(params, now), true);
         for step in steps {
             for entry in step.undo.iter().chain(&step.finally) {
-                are_known &= self.lock_call_targets(&entry.call, &known, locks);
+                are_hosts_known &= self.lock_call_targets(&entry.call, &known, locks);
             }
-            are_known &= match &step.kind {
+            are_hosts_known &= match &step.kind {
                 StepKind::Action(call) => self.lock_call_targets(call, &known, locks),
                 StepKind::Foreach { steps, .. } => {
                     self.lock_step_targets(steps, params, now, locks)
@@ -200,7 +200,7 @@ impl Cell {
                 | StepKind::Approve(_) => true,
             };
         }
-        are_known
+        are_hosts_known
     }
 
     /// Adds the locks for one call. A call that names no host or member, such as an HTTP request, is taken to concern

@@ -34,7 +34,7 @@ impl<'a> Lister<'a> {
 
     pub(super) fn add_step(&mut self, step: &Step, path: &Path, scope: &Scope) {
         let source = |expr: &Expr| one_line(expr.source());
-        let when = describe_condition(scope.open_condition(step.when.as_ref()));
+        let when = describe_condition(scope.undecided_condition(step.when.as_ref()));
         let what = match &step.kind {
             StepKind::Foreach { item, items, .. } => {
                 format!("for each {item} in {}{when}", source(items))
@@ -58,9 +58,9 @@ impl<'a> Lister<'a> {
             listing.no_return_at.or(step.irreversible.then_some(listing.lines.len()));
         listing.lines.push(format!("# {path}: {what}"));
         if let StepKind::Action(call) = &step.kind {
-            let like =
+            let flags =
                 ListedCommand { conditional: scope.is_conditional, ..ListedCommand::default() };
-            self.add_commands(call, scope, &phase_title(self.plan, path, false), &like);
+            self.add_commands(call, scope, &phase_title(self.plan, path, false), &flags);
         }
     }
 
@@ -76,12 +76,12 @@ impl<'a> Lister<'a> {
             call.action,
             describe_condition(when)
         ));
-        let like = ListedCommand {
+        let flags = ListedCommand {
             conditional: scope.is_conditional || when.is_some(),
             only_on_failure: when.is_some_and(|when| follows_only_failed_join(when, steps, scope)),
             ..ListedCommand::default()
         };
-        self.add_commands(call, scope, &phase_title(self.plan, path, true), &like);
+        self.add_commands(call, scope, &phase_title(self.plan, path, true), &flags);
     }
 
     fn add_commands(
@@ -89,9 +89,9 @@ impl<'a> Lister<'a> {
         action: &ActionCall,
         scope: &Scope,
         title: &str,
-        like: &ListedCommand,
+        flags: &ListedCommand,
     ) {
-        let call = Call::new(action.action.clone(), scope.shown_args(action), self.id, Time(0));
+        let call = Call::new(action.action.clone(), scope.args_with_placeholders(action), self.id, Time(0));
         let mut commands = self.cell.setup.commands.commands(&call);
         // A change that has no equivalent command is shown by the name of its action.
         if commands.is_empty() && self.is_preview && action.traits.changes.affects_cluster() {
@@ -101,8 +101,8 @@ impl<'a> Lister<'a> {
         let CommandListing { lines, phases, no_return_at } = &mut self.listing;
         for mut command in commands {
             lines.extend(command.lines());
-            command.conditional |= like.conditional;
-            command.only_on_failure = like.only_on_failure;
+            command.conditional |= flags.conditional;
+            command.only_on_failure = flags.only_on_failure;
             let point_of_no_return =
                 no_return_at.is_some() && !phases.iter().any(|it| it.point_of_no_return);
             match phases.last_mut() {
@@ -128,12 +128,12 @@ fn describe_condition(when: Option<&Expr>) -> String {
 /// Whether a condition is false if `steps` promote the learner `params.member`, but not if it stays a learner.
 fn follows_only_failed_join(when: &Expr, steps: &[Step], scope: &Scope) -> bool {
     let promotes = collect_action_calls(steps).iter().any(|call| call.traits.promotes);
-    let member = scope.shown.values.get("params").and_then(|params| params.get("member"));
+    let member = scope.with_placeholders.values.get("params").and_then(|params| params.get("member"));
     let Some(name) = member.and_then(Value::as_str).filter(|_| promotes) else { return false };
     let is_false = |is_promoted: bool| {
         let voters = Value::list(is_promoted.then(|| Value::str(name)).into_iter().collect());
         let members = Value::map([(name, Value::map([("learner", Value::Bool(!is_promoted))]))]);
-        let mut bindings = scope.shown.clone();
+        let mut bindings = scope.with_placeholders.clone();
         bindings
             .values
             .insert("etcd".into(), Value::map([("voters", voters), ("members", members)]));
@@ -145,10 +145,10 @@ fn follows_only_failed_join(when: &Expr, steps: &[Step], scope: &Scope) -> bool 
 /// The title of the outermost phase around a step, as in a run's progress. A step's cleanup runs only when the step's
 /// scope ends, so it does not belong to the step's own phase.
 fn phase_title(plan: &Plan, path: &Path, is_cleanup: bool) -> String {
-    let outwards =
+    let ancestors =
         std::iter::successors(Some(path.clone()), |path| (path.depth() > 0).then(|| path.scope()));
     let titles =
-        outwards.skip(usize::from(is_cleanup)).filter_map(|step| plan.step(&step)?.phase.clone());
+        ancestors.skip(usize::from(is_cleanup)).filter_map(|step| plan.step(&step)?.phase.clone());
     titles.last().unwrap_or_else(|| {
         if is_cleanup && path.depth() == 0 {
             "Clean up".to_owned()

@@ -27,17 +27,17 @@ pub(in crate::cell) fn member_join_commands(
     member: &str,
     now: Time,
 ) -> Vec<String> {
-    let Some(passed) = &run.past_return else { return Vec::new() };
-    let (parent, mut walker) = (passed.scope(), Walker::new(cell, &run.plan, run.id));
+    let Some(point_of_no_return) = &run.past_return else { return Vec::new() };
+    let (parent, mut walker) = (point_of_no_return.scope(), Walker::new(cell, &run.plan, run.id));
     walker.lister.is_preview = false;
     let scope = Scope::new(cell, known_variables(run, &parent, cell), now);
     let all = steps_in_scope(&run.plan, &parent).iter();
-    for step in all.skip_while(|step| step.name.as_str() != passed.name()).skip(1) {
+    for step in all.skip_while(|step| step.name.as_str() != point_of_no_return.name()).skip(1) {
         if let StepKind::Foreach { item, steps, .. } = &step.kind
             && steps.iter().any(|step| matches!(step.kind, StepKind::Action(_)))
         {
             let path = parent.step(step.name.as_str()).iteration(member.to_owned());
-            walker.walk_steps(steps, &path, &mut scope.for_item(item, member, true));
+            walker.walk_steps(steps, &path, &mut scope.for_item(item, member, /* is_known */ true));
         }
     }
     walker.finish().listing.lines
@@ -52,8 +52,8 @@ pub(in crate::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> V
         return Vec::new();
     }
     let begun = run.past_return.as_ref().and_then(|path| run.steps.get(path));
-    let own = begun.filter(|row| action.traits.member_argument(&row.args) == Some(member));
-    let own = own.map(|row| args_from_json(&row.args));
+    let own = begun.filter(|record| action.traits.member_argument(&record.args) == Some(member));
+    let own = own.map(|record| args_from_json(&record.args));
     let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
     let (action, run) = (action.action.clone(), run.id);
     command_lines(cell, &Call::new(action, args, run, Time(0)))
@@ -67,9 +67,9 @@ pub(in crate::cell) fn cleanup_entry_commands(
     entry: &CleanupEntry,
     now: Time,
 ) -> Vec<String> {
-    let started = run.entries.get(key).filter(|row| row.started);
-    let args = if let Some(row) = started {
-        args_from_json(&row.args)
+    let started = run.entries.get(key).filter(|record| record.started);
+    let args = if let Some(record) = started {
+        args_from_json(&record.args)
     } else {
         let mut values = known_variables(run, &key.step.scope(), cell);
         let output = run.steps.get(&key.step).and_then(StepRun::output_for_cleanup);
@@ -77,7 +77,7 @@ pub(in crate::cell) fn cleanup_entry_commands(
             output.and_then(|stored| run.plan.step(&key.step)?.kind.cleanup_output(stored));
         let output = output.map(|output| ("output", output));
         values.insert("self".into(), Value::map(output));
-        Scope::new(cell, values, now).shown_args(&entry.call)
+        Scope::new(cell, values, now).args_with_placeholders(&entry.call)
     };
     let action = entry.call.action.clone();
     command_lines(cell, &Call::new(action, args, run.id, Time(0)))

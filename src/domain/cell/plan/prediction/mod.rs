@@ -66,8 +66,8 @@ pub(in crate::cell) fn predict_remaining(
 ) -> Prediction {
     let mut walker = Walker { run: Some((run, from)), ..Walker::new(cell, &run.plan, run.id) };
     // The innermost playbook comes first, then its callers.
-    let around = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
-    for path in around.filter(|path| path.is_root() || run.calls.contains_key(path)) {
+    let enclosing_scopes = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
+    for path in enclosing_scopes.filter(|path| path.is_root() || run.calls.contains_key(path)) {
         let mut values = values::variables_in_scope(run, &path);
         add_etcd_variables(&mut values, probe);
         walker.walk_steps(
@@ -82,8 +82,8 @@ pub(in crate::cell) fn predict_remaining(
 /// The commands of a run's open request. Earlier releases stored no phases, so those are predicted again.
 pub fn requested_commands(run: &Run, cell: &Cell, now: Time) -> Option<CommandListing> {
     let (path, request) = run.ask.as_ref()?;
-    let is_unphased = request.listing.phases.is_empty() && !request.listing.lines.is_empty();
-    Some(match cell.last_observation().filter(|_| is_unphased) {
+    let lacks_phases = request.listing.phases.is_empty() && !request.listing.lines.is_empty();
+    Some(match cell.last_observation().filter(|_| lacks_phases) {
         Some(probe) => predict_remaining(run, path, cell, probe, now).listing,
         None => request.listing.clone(),
     })
@@ -95,7 +95,8 @@ fn steps_in_scope<'p>(plan: &'p Plan, scope: &Path) -> &'p [Step] {
     if scope.is_root() { &plan.steps } else { called.unwrap_or_default() }
 }
 
-/// The likely survivor according to the last probe, with the variable name under which the playbook registers it.
+/// The likely survivor according to the last probe, with the variable name that the choosing step's `register` key
+/// gives it.
 fn expected_survivor(plan: &Plan, cell: &Cell) -> Option<(String, Value)> {
     let survivor = cell.last_observation()?.survivor.as_deref()?;
     let name = find_choose_survivor_step(&plan.steps)?.register.clone()?;

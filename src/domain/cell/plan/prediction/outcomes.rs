@@ -123,7 +123,7 @@ impl Outcomes {
             ..StepPrediction::default()
         };
         if defines(step, ALERT_VARIABLE) {
-            scope.never.remove(ALERT_VARIABLE);
+            scope.never_set.remove(ALERT_VARIABLE);
         }
         if let Some(when) = &step.when {
             let (when, value) = self.evaluate("when", when, scope);
@@ -134,13 +134,13 @@ impl Outcomes {
                 None => StepOutcome::Open,
             };
             if prediction.outcome == StepOutcome::Skipped && !when.may_change {
-                scope.never.insert(format!("steps.{}", step.name));
-                scope.never.extend(step.register.clone());
+                scope.never_set.insert(format!("steps.{}", step.name));
+                scope.never_set.extend(step.register.clone());
             }
             prediction.conditions.push(when);
         }
         if self.fails_without_alert(step, &prediction, scope) {
-            self.fail(&mut prediction, NO_ALERT_MESSAGE.to_owned(), true);
+            self.fail(&mut prediction, NO_ALERT_MESSAGE.to_owned(), /* is_certain */ true);
         } else if matches!(prediction.outcome, StepOutcome::Runs | StepOutcome::Open) {
             self.evaluate_step(step, &mut prediction, scope);
         }
@@ -191,9 +191,9 @@ impl Outcomes {
                 && matches!(value, Err(EvalError::Unknown { path, .. }) if path == ALERT_VARIABLE)
         };
         // A failed notification does not end the run.
-        let is_incidental =
+        let only_affects_notifications =
             matches!(&step.kind, StepKind::Action(call) if call.traits.is_incidental);
-        if is_incidental
+        if only_affects_notifications
             || prediction.conditions.iter().any(|when| when.may_change || self.has_waited)
         {
             return false;
@@ -210,7 +210,7 @@ impl Outcomes {
                 prediction.holes = call.args.values().flat_map(|arg| scope.holes(arg)).collect();
                 let refusal = call.args.values().find_map(|arg| why_arg_is_refused(arg, scope));
                 if let Some(why) = refusal.filter(|_| is_reached) {
-                    self.fail(prediction, why, false);
+                    self.fail(prediction, why, /* is_certain */ false);
                 }
                 if let Some(until) = &step.until {
                     prediction.conditions.push(self.evaluate("until", &until.that, scope).0);
@@ -231,7 +231,7 @@ impl Outcomes {
                         self.fail(
                             prediction,
                             why.unwrap_or_else(|| format!("`{}` is false", that.source)),
-                            false,
+                            /* is_certain */ false,
                         );
                     }
                     Some(false) | None => prediction.outcome = StepOutcome::Open,

@@ -50,19 +50,19 @@ impl<'a> Walker<'a> {
             if self.run.is_some_and(|(run, from)| run.steps.contains_key(&path) && *from != path) {
                 continue; // Already started.
             }
-            let place = scope.has_outcomes.then(|| self.outcomes.add(step, &path, scope));
+            let outcome_index = scope.predicts_outcomes.then(|| self.outcomes.add(step, &path, scope));
             if !scope.is_ruled_out(step.when.as_ref()) {
                 let is_new_phase =
                     std::mem::replace(&mut phase, step.phase.as_ref()) != step.phase.as_ref();
                 self.lister.heading =
                     step.phase.clone().filter(|_| is_new_phase).or(self.lister.heading.take());
                 let mut inner = scope.clone();
-                inner.has_outcomes = place.is_some_and(|place| self.outcomes.may_run(place));
-                inner.is_conditional |= scope.open_condition(step.when.as_ref()).is_some();
+                inner.predicts_outcomes = outcome_index.is_some_and(|outcome_index| self.outcomes.may_run(outcome_index));
+                inner.is_conditional |= scope.undecided_condition(step.when.as_ref()).is_some();
                 self.walk_step(step, &path, inner);
             }
-            if let Some(place) = place {
-                self.outcomes.close(step, place);
+            if let Some(outcome_index) = outcome_index {
+                self.outcomes.close(step, outcome_index);
             }
         }
         self.lister.heading = None;
@@ -80,7 +80,7 @@ impl<'a> Walker<'a> {
                 && from.belongs_to_step(path)
             {
                 for name in run.loop_items(path) {
-                    let mut inner = scope.for_item(item, name.as_ref(), true);
+                    let mut inner = scope.for_item(item, name.as_ref(), /* is_known */ true);
                     self.walk_steps(steps, &path.iteration(name.clone()), &mut inner);
                 }
             }
@@ -121,18 +121,18 @@ impl<'a> Walker<'a> {
             let names = value.as_list()?.iter().filter_map(Value::as_str);
             Some(names.map(str::to_owned).collect::<Vec<_>>())
         };
-        let (known, shown) = (names(&scope.known), names(&scope.shown));
+        let (known, with_placeholders) = (names(&scope.known), names(&scope.with_placeholders));
         // A list that is empty now may have items by the time the run reads it.
-        let shown = shown.filter(|names| {
-            !names.is_empty() || !self.lister.is_preview || scope.is_decided(items)
+        let with_placeholders = with_placeholders.filter(|names| {
+            !names.is_empty() || !self.lister.is_preview || scope.has_final_value(items)
         });
         let is_empty = known.as_ref().is_some_and(Vec::is_empty);
         for (index, name) in
-            shown.unwrap_or_else(|| vec![format!("<{item}>")]).into_iter().enumerate()
+            with_placeholders.unwrap_or_else(|| vec![format!("<{item}>")]).into_iter().enumerate()
         {
             let mut inner =
                 scope.for_item(item, &name, known.iter().flatten().any(|it| *it == name));
-            inner.has_outcomes &= !is_empty && index < LOOP_ITEMS_MAX;
+            inner.predicts_outcomes &= !is_empty && index < LOOP_ITEMS_MAX;
             self.walk_steps(steps, &path.iteration(name), &mut inner);
         }
     }
@@ -154,9 +154,9 @@ impl<'a> Walker<'a> {
 
     /// Lists the `finally` entries of one of `steps`, which run when their scope ends.
     fn walk_cleanup(&mut self, steps: &[Step], step: &Step, path: &Path, scope: &Scope) {
-        let row = self.run.and_then(|(run, _)| run.steps.get(path));
-        let has_done_nothing = row.is_some_and(|row| {
-            matches!(row.stage, StepStatus::Skipped | StepStatus::Done { changed: false, .. })
+        let step_run = self.run.and_then(|(run, _)| run.steps.get(path));
+        let has_done_nothing = step_run.is_some_and(|step_run| {
+            matches!(step_run.stage, StepStatus::Skipped | StepStatus::Done { changed: false, .. })
         });
         if has_done_nothing || !self.lister.is_preview {
             return;
@@ -165,8 +165,8 @@ impl<'a> Walker<'a> {
             let key = EntryKey { step: path.clone(), list: CleanupList::Finally, index };
             let has_begun = self.run.is_some_and(|(run, _)| run.entries.contains_key(&key));
             if !has_begun && !scope.is_ruled_out(entry.when.as_ref()) {
-                let of_step = scope.open_condition(step.when.as_ref()).filter(|_| row.is_none());
-                let when = scope.open_condition(entry.when.as_ref()).or(of_step);
+                let of_step = scope.undecided_condition(step.when.as_ref()).filter(|_| step_run.is_none());
+                let when = scope.undecided_condition(entry.when.as_ref()).or(of_step);
                 self.lister.add_cleanup((&entry.call, when), (steps, path), scope);
             }
         }
