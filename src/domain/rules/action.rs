@@ -177,12 +177,15 @@ pub struct ActionSpec {
     /// The name of an argument with which a call can declare what it changes. Its value is one of
     /// [`ChangeScope::DECLARABLE_LABELS`]. For such an action, `changes` is the worst case, used if a call declares
     /// nothing.
+    #[deprecated(note = "RENAME changes_argument")]
     pub changes_by: Option<&'static str>,
     /// The name of the argument that holds a Prometheus query. Its values are escaped, and `verify.query` calls this
     /// action.
+    #[deprecated(note = "RENAME promql_argument")]
     pub promql_in: Option<&'static str>,
     /// Whether the action cannot be rolled back. As a step, it must be at or after the point of no return. It is
     /// unrestricted in `undo` and `finally`.
+    #[deprecated(note = "RENAME has_no_rollback")]
     pub is_final: bool,
     /// How a resumed run handles an interrupted call.
     pub on_resume: OnResume,
@@ -190,12 +193,16 @@ pub struct ActionSpec {
     pub undo: Option<&'static str>,
     /// Whether the action takes its member out of service. From the start of the step, verdicts use the member's
     /// readings from before the step, so that the run's own change does not count as a fault.
+    #[deprecated(note = "RENAME takes_member_out_of_service")]
     pub quiesces: bool,
     /// Whether the action starts its member. Once it completes, verdicts use the member's live readings again.
+    #[deprecated(note = "RENAME returns_member_to_service")]
     pub releases: bool,
     /// Whether a call with an unknown outcome is safe to repeat, except during a rollback.
+    #[deprecated(note = "RENAME is_safe_to_repeat")]
     pub repeats: bool,
     /// Whether the action builds a new cluster, whose ID is in its output.
+    #[deprecated(note = "RENAME builds_cluster")]
     pub builds: bool,
     /// Whether the action promotes the learner named by its `id` argument.
     pub promotes: bool,
@@ -206,25 +213,32 @@ pub struct ActionSpec {
     pub stateless: bool,
     /// Whether the action chooses the survivor, the member whose data a rebuild keeps. It receives the earlier
     /// observations, and its output is a [`SurvivorChoice`](super::output::SurvivorChoice).
+    #[deprecated(note = "RENAME selects_survivor")]
     pub chooses: bool,
     /// Whether the action supplies a backup instead of a survivor, so that its playbook needs no survivor.
+    #[deprecated(note = "RENAME supplies_backup")]
     pub replaces_survivor: bool,
     /// Whether the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
+    #[deprecated(note = "RENAME has_measurements")]
     pub measures: bool,
     /// What the action does with backups. If set, the executor tells it which ones must stay.
     pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
+    #[deprecated(note = "RENAME data_size_field")]
     pub size_in: Option<&'static str>,
     /// The output field whose text expressions can read as JSON, in `output.json`.
+    #[deprecated(note = "RENAME json_field")]
     pub json_in: Option<&'static str>,
     /// Whether the action verifies that all members hold the same data.
     pub verifies_data: bool,
     /// Whether an operator must review the action. A playbook that calls it requests approval in every mode.
+    #[deprecated(note = "RENAME requires_approval")]
     pub is_shown: bool,
     /// Whether the action's writes survive a rollback. A run that started such an action ends as failed instead of
     /// undone. The action must fail with `denied` only if it wrote nothing.
     pub survives_rollback: bool,
     /// Whether the action only affects notifications. Its failure never fails or parks a run.
+    #[deprecated(note = "RENAME only_affects_notifications")]
     pub is_incidental: bool,
     /// Whether the `text` argument is sent to the `notify` channels when the action completes.
     pub sends_text: bool,
@@ -235,6 +249,7 @@ pub struct ActionSpec {
     /// disruption budget.
     pub disrupts: bool,
     /// The kind of files that the action leaves on its member's host.
+    #[deprecated(note = "RENAME retained_files")]
     pub keeps: Option<RetainedFileKind>,
     /// The action's role in the safety checks.
     pub role: Option<Role>,
@@ -245,11 +260,14 @@ pub struct ActionSpec {
     pub literal_arg: Option<(&'static str, LiteralCheck)>,
     /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
     pub lasts_without_undo: bool,
-    /// Whether the `before` state describes the action's change to Kubernetes objects, so that a request can show it.
+    /// Whether the `before` state, which is journalled before the action starts, describes its change to Kubernetes
+    /// objects, so that an approval request can show it.
     pub describes_change: bool,
-    /// The title of a step that has none. `{kind}`, `{name}` and `{place}` stand for the object that its arguments name.
+    /// The title of a step that has none. `{kind}`, `{name}` and `{place}` stand for the Kubernetes object
+    /// that its arguments name.
     pub title: Option<&'static str>,
     /// The Kubernetes permissions with which the action gives better results. It also works without them.
+    #[deprecated(note = "RENAME optional_permissions")]
     pub optional_verbs: &'static [RequiredRbacRule],
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
@@ -314,13 +332,13 @@ impl ActionSpec {
         }
     }
 
-    /// What a call changes, and how it resumes after an interruption. `text` looks up the call's string arguments. A
-    /// call that declares that it changes nothing is simply rerun.
+    /// What a call changes, and how it resumes after an interruption. `string_argument` looks up the call's string
+    /// arguments. A call that declares that it changes nothing is simply rerun.
     pub fn scope_and_resume_policy<'a>(
         &self,
-        text: impl FnOnce(&str) -> Option<&'a str>,
+        string_argument: impl FnOnce(&str) -> Option<&'a str>,
     ) -> (ChangeScope, OnResume) {
-        match self.changes_by.and_then(text).and_then(ChangeScope::parse_declared) {
+        match self.changes_by.and_then(string_argument).and_then(ChangeScope::parse_declared) {
             Some(ChangeScope::Nothing) => (ChangeScope::Nothing, OnResume::Rerun),
             Some(changes) => (changes, self.on_resume),
             None => (self.changes, self.on_resume),
@@ -348,11 +366,12 @@ pub struct Call {
     /// Recently finished runs from the same store. A run claims the cluster with a file on the hosts. If one of these
     /// runs could not remove its claim from an unresponsive host, the leftover claim does not block this call.
     #[serde(skip)]
+    #[deprecated(note = "RENAME finished_runs")]
     pub finished: Vec<RunId>,
     /// Whether the step has started before, so that an earlier call may have had an effect.
     #[serde(skip)]
     pub is_repeated: bool,
-    /// The objects that an approved request listed for this deletion. It selects no others.
+    /// For a deletion, the UIDs of the Kubernetes objects that the approval request listed. It deletes no others.
     #[serde(skip)]
     pub approved_uids: Option<Vec<String>>,
 }
@@ -512,6 +531,7 @@ pub struct Failure {
     /// Whether the connection to the host broke during the call, and the host, once reconnected, reported that the call
     /// had no effect or that its effect is unknown. Never journalled.
     #[serde(skip)]
+    #[deprecated(note = "RENAME connection_was_lost")]
     pub was_lost: bool,
     /// The output of a user's script up to the failure. It is stored with the run but never logged, because it may
     /// contain anything.

@@ -35,7 +35,7 @@ pub(super) fn schema_with_names(pattern: &'static str) -> ValueSchema {
     ValueSchema::Map(Some(pattern), Box::new(expression))
 }
 
-/// Splits `name[parameter]`.
+/// Splits `name[parameter]` into the name and the optional parameter.
 fn split_key(key: &str) -> (&str, Option<&str>) {
     let parts = key.strip_suffix(']').and_then(|rest| rest.split_once('['));
     parts.map_or((key, None), |(name, parameter)| (name, Some(parameter)))
@@ -43,7 +43,8 @@ fn split_key(key: &str) -> (&str, Option<&str>) {
 
 /// `schema` with the parameter of a key, if it has one.
 fn with_parameter(schema: &Schema, key: &str) -> Schema {
-    split_key(key).1.map_or_else(|| schema.clone(), |parameter| schema.with(parameter, Type::Any))
+    let (_, parameter) = split_key(key);
+    parameter.map_or_else(|| schema.clone(), |parameter| schema.with(parameter, Type::Any))
 }
 
 /// The entries of a `let`, in order.
@@ -65,7 +66,8 @@ pub(super) fn entries<'n>(
 pub(super) struct Definitions {
     /// The type of each name. That of an invalid one is `Any`, so that its uses cause no further errors.
     types: BTreeMap<Arc<str>, Type>,
-    texts: Substitutions,
+    /// The expression that replaces each name.
+    substitutions: Substitutions,
     /// The definitions that read the output of a step which is still to come, in order.
     waiting: Vec<WaitingDefinition>,
 }
@@ -81,7 +83,7 @@ struct WaitingDefinition {
 impl Definitions {
     pub(super) fn has(&self, name: &str) -> bool {
         self.types.contains_key(name)
-            || self.waiting.iter().any(|one| split_key(&one.key).0 == name)
+            || self.waiting.iter().any(|definition| split_key(&definition.key).0 == name)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -95,12 +97,13 @@ impl Definitions {
     }
 
     /// Reads a `let`. Its names hide earlier ones, but not those in `reserved`. `schema` has the other variables. A
-    /// definition waits for [`Self::resolve`] if it reads one of the steps or registered names in `later`.
+    /// definition waits for [`Self::resolve`] if it reads one of `later_steps`, which are step names and names
+    /// that steps give to their output with the key `register`.
     pub(super) fn read(
         &mut self,
         node: &Node,
         (schema, reserved): (&Schema, &Schema),
-        later: &[&str],
+        later_steps: &[&str],
         sink: &mut DiagnosticSink<'_>,
     ) {
         let entries = entries(node, sink);
@@ -115,9 +118,9 @@ impl Definitions {
             let visible = self.added_to(with_parameter(schema, &key.name));
             if !check_order(value, &entries[index..], &visible, sink) {
                 self.types.insert(name.into(), Type::Any);
-            } else if self.must_wait(value, schema, later) {
+            } else if self.must_wait(value, schema, later_steps) {
                 self.types.remove(name);
-                self.texts.remove(name);
+                self.substitutions.remove(name);
                 let (key, node) = (key.name.clone(), (*value).clone());
                 self.waiting.push(WaitingDefinition { key, node, schema: schema.clone() });
             } else {
@@ -126,24 +129,24 @@ impl Definitions {
         }
     }
 
-    /// Defines the waiting names that no longer read a step in `later` which `schema` lacks.
+    /// Defines the waiting names that no longer read a step in `later_steps` which `schema` lacks.
     pub(super) fn resolve(
         &mut self,
         schema: &Schema,
-        later: &[&str],
+        later_steps: &[&str],
         sink: &mut DiagnosticSink<'_>,
     ) {
-        for mut one in std::mem::take(&mut self.waiting) {
+        for mut definition in std::mem::take(&mut self.waiting) {
             // The variables of a loop that has begun since are not in the definition's scope.
             let outputs = schema
                 .bindings
                 .iter()
-                .filter(|(name, _)| &***name == "steps" || later.contains(&&***name));
-            one.schema.bindings.extend(outputs.map(|(name, ty)| (name.clone(), ty.clone())));
-            if self.must_wait(&one.node, &one.schema, later) {
-                self.waiting.push(one);
+                .filter(|(name, _)| &***name == "steps" || later_steps.contains(&&***name));
+            definition.schema.bindings.extend(outputs.map(|(name, ty)| (name.clone(), ty.clone())));
+            if self.must_wait(&definition.node, &definition.schema, later_steps) {
+                self.waiting.push(definition);
             } else {
-                self.define(&one.key, &one.node, &one.schema, sink);
+                self.define(&definition.key, &definition.node, &definition.schema, sink);
             }
         }
     }
@@ -152,16 +155,17 @@ impl Definitions {
         !self.waiting.is_empty()
     }
 
-    fn must_wait(&self, node: &Node, schema: &Schema, later: &[&str]) -> bool {
+    /// Whether the expression reads one of `later_steps` that `schema` lacks, or a definition that is itself waiting.
+    fn must_wait(&self, node: &Node, schema: &Schema, later_steps: &[&str]) -> bool {
         let steps = schema.bindings.get("steps");
         dotted_names(node.as_str().unwrap_or_default()).iter().any(|names| match names.as_slice() {
             ["steps", step, ..] => {
-                later.contains(step) && steps.and_then(|it| it.field(step)).is_none()
+                later_steps.contains(step) && steps.and_then(|it| it.field(step)).is_none()
             }
             [root, ..] if self.types.contains_key(*root) || schema.bindings.contains_key(*root) => {
                 false
             }
-            [root, ..] => later.contains(root) || self.has(root),
+            [root, ..] => later_steps.contains(root) || self.has(root),
             [] => false,
         })
     }
@@ -174,8 +178,8 @@ impl Definitions {
         let typed = expr.as_ref().filter(|_| parameter.is_none());
         self.types.insert(name.into(), typed.map_or(Type::Any, |expr| expr.ty().clone()));
         match &expr {
-            Some(expr) => self.texts.define(name, parameter, expr),
-            None => self.texts.remove(name),
+            Some(expr) => self.substitutions.define(name, parameter, expr),
+            None => self.substitutions.remove(name),
         }
     }
 
@@ -191,15 +195,15 @@ impl Definitions {
             for expr in expression.parts() {
                 warn_of_untyped_operand(expr, schema, span, sink);
             }
-            if self.texts.is_empty() {
+            if self.substitutions.is_empty() {
                 continue;
             }
-            let spent = &mut sink.substituted_bytes;
+            let substituted_bytes = &mut sink.substituted_bytes;
             let result: Result<(), CompileProblem> = match &mut expression {
-                ExpressionMut::Expr(expr) => self.texts.apply(expr, spent).map(|new| **expr = new),
+                ExpressionMut::Expr(expr) => self.substitutions.apply(expr, substituted_bytes).map(|new| **expr = new),
                 ExpressionMut::Template(template) => self
-                    .texts
-                    .apply_to_template(template, spent)
+                    .substitutions
+                    .apply_to_template(template, substituted_bytes)
                     .map(|new: Template| **template = new),
             };
             if let Err(problem) = result {
@@ -212,7 +216,7 @@ impl Definitions {
     pub(super) fn substituted_source(&self, source: &str, schema: &Schema) -> String {
         let expr = Expr::compile(source, schema)
             .ok()
-            .and_then(|expr| self.texts.apply(&expr, &mut 0).ok());
+            .and_then(|expr| self.substitutions.apply(&expr, &mut 0).ok());
         expr.map_or_else(|| source.to_owned(), |expr| expr.source().to_owned())
     }
 }
@@ -228,9 +232,9 @@ fn warn_of_untyped_operand(
         return;
     }
     let Some(operand) = expr.untyped_operand_of_double(schema) else { return };
-    let written = sink.text().get(span.clone()).unwrap_or_default();
-    let inside = written.find(expr.source().trim()).unwrap_or(0);
-    let start = written[inside..].find(operand).map(|at| span.start + inside + at);
+    let span_text = sink.text().get(span.clone()).unwrap_or_default();
+    let expr_offset = span_text.find(expr.source().trim()).unwrap_or(0);
+    let start = span_text[expr_offset..].find(operand).map(|at| span.start + expr_offset + at);
     let span = start.map_or_else(|| span.clone(), |start| start..start + operand.len());
     let message = "the step fails if this value is an int, because the other operand is a double";
     sink.add_help(&codes::UNTYPED_OPERAND, &span, message, format!("write double({operand})"));

@@ -99,11 +99,11 @@ pub fn read_header<'n>(
 }
 
 fn read_kind(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<DocumentKind> {
-    let got = text(node, sink)?;
-    let kind = DocumentKind::parse(got);
+    let name = text(node, sink)?;
+    let kind = DocumentKind::parse(name);
     if kind.is_none() {
-        let message = format!("`{got}` is not a known kind");
-        let help = suggest(got, DocumentKind::VARIANTS);
+        let message = format!("`{name}` is not a known kind");
+        let help = suggest(name, DocumentKind::VARIANTS);
         sink.push(&codes::UNKNOWN_KIND, &node.span, message, help);
     }
     kind

@@ -1,4 +1,4 @@
-//! The forms of the cluster settings that the inventory and scenarios share.
+//! Reads the settings that a cluster's entry in the inventory shares with a scenario's `cluster`.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -100,11 +100,11 @@ fn loss_budget_schema() -> ValueSchema {
 }
 
 fn disruption_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<DisruptionBudget> {
-    let (keys, usual) = (DisruptionKeys::read(node, sink)?, DisruptionBudget::default());
+    let (keys, defaults) = (DisruptionKeys::read(node, sink)?, DisruptionBudget::default());
     Some(DisruptionBudget {
-        nodes: keys.nodes.unwrap_or(usual.nodes),
+        nodes: keys.nodes.unwrap_or(defaults.nodes),
         per_zone: keys.per_zone,
-        per_hour: keys.per_hour.unwrap_or(usual.per_hour),
+        per_hour: keys.per_hour.unwrap_or(defaults.per_hour),
     })
 }
 

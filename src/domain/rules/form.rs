@@ -159,6 +159,7 @@ pub struct KeySchema {
     /// The schema of the key's value.
     pub form: ValueSchema,
     /// Whether the key is required.
+    #[deprecated(note = "RENAME requirement")]
     pub need: KeyRequirement,
     /// The default value, as it would be written in YAML.
     pub default: Option<Json>,

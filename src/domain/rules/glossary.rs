@@ -88,8 +88,8 @@ fn describe(field: &Field, parent: &str) -> Vec<VariableDoc> {
         return vec![(path + suffix, Some(item.to_type(&[])), field.about)];
     };
     let prefix = format!("{path}{suffix}.");
-    let own = (!field.about.is_empty()).then_some((path, None, field.about));
-    own.into_iter().chain(flatten(fields).flat_map(|field| describe(field, &prefix))).collect()
+    let record_doc = (!field.about.is_empty()).then_some((path, None, field.about));
+    record_doc.into_iter().chain(flatten(fields).flat_map(|field| describe(field, &prefix))).collect()
 }
 
 #[cfg(test)]

@@ -58,19 +58,19 @@ pub(crate) struct Hook<'d> {
 
 impl<'d> Hook<'d> {
     pub(super) fn parse(
-        head: &DocumentHeader<'d>,
+        header: &DocumentHeader<'d>,
         source: &'d str,
         file: usize,
         sink: &mut DiagnosticSink<'d>,
     ) -> Option<Self> {
-        let HookKeys { playbook, before, after, steps } = HookKeys::read(head.spec, sink)?;
+        let HookKeys { playbook, before, after, steps } = HookKeys::read(header.spec, sink)?;
         let (position, anchor) = match (before, after) {
             (Some(anchor), None) => (HookPosition::Before, anchor),
             (None, Some(anchor)) => (HookPosition::After, anchor),
             (Some(_), Some(_)) | (None, None) => {
                 let message = "a hook needs exactly one of `before` and `after`";
                 let help = "name one phase, such as `before: fence-others`";
-                sink.add_help(&codes::MISSING_KEY, &head.name_span, message, help);
+                sink.add_help(&codes::MISSING_KEY, &header.name_span, message, help);
                 return None;
             }
         };
@@ -79,7 +79,7 @@ impl<'d> Hook<'d> {
             None => None,
         };
         Some(Self {
-            name: head.name.clone(),
+            name: header.name.clone(),
             position,
             steps: steps?,
             source,
@@ -98,7 +98,8 @@ impl<'d> Hook<'d> {
             Some(_) => None,
             None => item.get("use").and_then(Node::as_str),
         };
-        anchor == Some(self.anchor.0)
+        let (wanted_anchor, _) = self.anchor;
+        anchor == Some(wanted_anchor)
     }
 
     /// Whether the hook attaches to any item of this playbook.

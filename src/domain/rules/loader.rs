@@ -44,30 +44,30 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     let mut loader = Loader::default();
     let mut sinks: Vec<DiagnosticSink<'_>> =
         files.iter().map(|(name, text)| DiagnosticSink::new(name, text)).collect();
-    let unread = &mut loader.callees.unreadable;
-    let read: Vec<_> = sinks.iter_mut().map(|sink| parse_yaml_documents(sink, unread)).collect();
-    for (index, (documents, sink)) in read.iter().zip(&mut sinks).enumerate() {
+    let unreadable = &mut loader.callees.unreadable;
+    let documents_by_file: Vec<_> = sinks.iter_mut().map(|sink| parse_yaml_documents(sink, unreadable)).collect();
+    for (index, (documents, sink)) in documents_by_file.iter().zip(&mut sinks).enumerate() {
         loader.add_file(index, documents, sink);
     }
     loader.parse_playbooks(catalogue, &mut sinks);
-    for (file, response, places) in &mut loader.responses {
-        drop_mismatched_optional_rungs(response, places, &loader.callees.read, &mut sinks[*file]);
+    for (file, response, spans) in &mut loader.responses {
+        drop_mismatched_optional_rungs(response, spans, &loader.callees.read, &mut sinks[*file]);
         for rung in &mut response.ladder {
             if let Some(playbook) = loader.callees.read.get(&rung.playbook) {
                 rung.needs = playbook.needed_capabilities(catalogue);
             }
         }
     }
-    for (file, response, places) in &loader.responses {
-        loader.check_response_references(response, places, &mut sinks[*file]);
+    for (file, response, spans) in &loader.responses {
+        loader.check_response_references(response, spans, &mut sinks[*file]);
     }
     let scenarios = loader.parse_scenarios(catalogue, &mut sinks);
     let responses = loader.responses.drain(..);
     let responses = responses.map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
     let mut rules = Rules { responses: responses.collect(), scenarios, ..Rules::default() };
     rules.playbooks = std::mem::take(&mut loader.callees.read);
-    let known = loader.names_of_kind(DocumentKind::Response);
-    overrides::apply_overrides(&loader.overrides, &known, &mut rules, &mut sinks);
+    let response_names = loader.names_of_kind(DocumentKind::Response);
+    overrides::apply_overrides(&loader.overrides, &response_names, &mut rules, &mut sinks);
     for hook in loader.hooks {
         sinks[hook.file].append(hook.sink);
     }
@@ -76,14 +76,14 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
 
 fn parse_yaml_documents(
     sink: &mut DiagnosticSink<'_>,
-    unread: &mut UnreadableDocuments,
+    unreadable: &mut UnreadableDocuments,
 ) -> Vec<Document> {
-    let (documents, found) = documents(sink.text());
-    if !found.is_empty() {
+    let (documents, problems) = documents(sink.text());
+    if !problems.is_empty() {
         // Parsing may have stopped early, so record the remaining documents as unread.
-        unread.add_text(&sink.text()[documents.last().map_or(0, |last| last.span.end)..]);
+        unreadable.add_text(&sink.text()[documents.last().map_or(0, |last| last.span.end)..]);
     }
-    for (code, span, message, help) in found {
+    for (code, span, message, help) in problems {
         sink.push(code, &span, message, help);
     }
     documents
@@ -92,11 +92,11 @@ fn parse_yaml_documents(
 /// A playbook document that waits for the playbooks that it calls to be parsed.
 struct PendingPlaybook<'d> {
     file: usize,
-    head: document::DocumentHeader<'d>,
+    header: document::DocumentHeader<'d>,
     source: &'d str,
     calls: Vec<PlaybookName>,
     /// Whether the document's header had no errors.
-    is_sound: bool,
+    has_valid_header: bool,
 }
 
 #[derive(Default)]
@@ -116,37 +116,37 @@ impl<'d> Loader<'d> {
     fn add_file(&mut self, index: usize, documents: &'d [Document], sink: &mut DiagnosticSink<'d>) {
         let text = sink.text();
         for document in documents {
-            let before = sink.error_count();
+            let errors_before = sink.error_count();
             // The `---` separator is not part of the document.
             let source = text[document.span.clone()].trim();
             let source = source.strip_prefix("---").unwrap_or(source).trim_start();
-            let Some(head) = document::read_header(&document.root, sink) else {
+            let Some(header) = document::read_header(&document.root, sink) else {
                 self.callees.unreadable.add_document(&document.root);
                 continue;
             };
-            self.register_unique_name(&head, sink);
-            match head.kind {
+            self.register_unique_name(&header, sink);
+            match header.kind {
                 DocumentKind::Response => {
-                    let (read, places) = response(&head, source, sink);
-                    if let Some(response) = read.filter(|_| sink.error_count() == before) {
-                        self.responses.push((index, response, places));
+                    let (parsed, spans) = response(&header, source, sink);
+                    if let Some(response) = parsed.filter(|_| sink.error_count() == errors_before) {
+                        self.responses.push((index, response, spans));
                     }
                 }
                 DocumentKind::Playbook => {
-                    let calls = call::called_playbooks(head.spec);
-                    let is_sound = sink.error_count() == before;
+                    let calls = call::called_playbooks(header.spec);
+                    let has_valid_header = sink.error_count() == errors_before;
                     self.waiting.push(PendingPlaybook {
                         file: index,
-                        head,
+                        header,
                         source,
                         calls,
-                        is_sound,
+                        has_valid_header,
                     });
                 }
-                DocumentKind::Scenario => self.scenarios.push((index, head)),
-                DocumentKind::Hook => self.hooks.extend(Hook::parse(&head, source, index, sink)),
+                DocumentKind::Scenario => self.scenarios.push((index, header)),
+                DocumentKind::Hook => self.hooks.extend(Hook::parse(&header, source, index, sink)),
                 DocumentKind::Override => {
-                    self.overrides.extend(Override::parse(&head, source, index, sink));
+                    self.overrides.extend(Override::parse(&header, source, index, sink));
                 }
             }
         }
@@ -156,26 +156,26 @@ impl<'d> Loader<'d> {
     fn parse_playbooks(&mut self, catalogue: &Catalogue, sinks: &mut [DiagnosticSink<'_>]) {
         let mut waiting = std::mem::take(&mut self.waiting);
         for playbook in &mut waiting {
-            let hooks = self.hooks.iter().filter(|hook| hook.applies_to(&playbook.head));
+            let hooks = self.hooks.iter().filter(|hook| hook.applies_to(&playbook.header));
             playbook
                 .calls
                 .extend(hooks.flat_map(|hook| call::playbooks_called_in(Some(hook.steps))));
         }
-        let heads: Vec<_> = waiting.iter().map(|playbook| &playbook.head).collect();
+        let heads: Vec<_> = waiting.iter().map(|playbook| &playbook.header).collect();
         for hook in &mut self.hooks {
             hook.check_anchor(&heads);
         }
         self.callees.names =
             self.names_of_kind(DocumentKind::Playbook).into_iter().map(str::to_owned).collect();
         loop {
-            let open: BTreeSet<&str> = waiting.iter().map(|one| one.head.name.as_str()).collect();
-            let is_ready = |one: &PendingPlaybook<'_>| {
-                !one.calls.iter().any(|name| open.contains(name.as_str()))
+            let unparsed: BTreeSet<&str> = waiting.iter().map(|pending| pending.header.name.as_str()).collect();
+            let is_ready = |pending: &PendingPlaybook<'_>| {
+                !pending.calls.iter().any(|name| unparsed.contains(name.as_str()))
             };
             let (ready, rest): (Vec<_>, Vec<_>) = {
-                let flags: Vec<bool> = waiting.iter().map(is_ready).collect();
-                let mut flags = flags.into_iter();
-                waiting.into_iter().partition(|_| flags.next() == Some(true))
+                let readiness: Vec<bool> = waiting.iter().map(is_ready).collect();
+                let mut readiness = readiness.into_iter();
+                waiting.into_iter().partition(|_| readiness.next() == Some(true))
             };
             waiting = rest;
             if ready.is_empty() {
@@ -193,21 +193,21 @@ impl<'d> Loader<'d> {
         catalogue: &Catalogue,
         sinks: &mut [DiagnosticSink<'_>],
     ) {
-        for PendingPlaybook { file, head, source, is_sound, .. } in ready {
+        for PendingPlaybook { file, header, source, has_valid_header, .. } in ready {
             let sink = &mut sinks[file];
-            let before = sink.error_count();
+            let errors_before = sink.error_count();
             let (callees, hooks) = (&self.callees, &mut self.hooks);
             let variables = super::vocabulary::playbook_schema;
-            let read =
-                parse::parse_with_hooks(&head, source, catalogue, callees, hooks, variables, sink);
-            if !is_sound || sink.error_count() > before {
+            let parsed =
+                parse::parse_with_hooks(&header, source, catalogue, callees, hooks, variables, sink);
+            if !has_valid_header || sink.error_count() > errors_before {
                 continue;
             }
-            match read {
+            match parsed {
                 Some(playbook) => {
                     self.callees.read.insert(playbook.name.clone(), Arc::new(playbook));
                 }
-                None => self.callees.unreadable.add_playbook(&head.name),
+                None => self.callees.unreadable.add_playbook(&header.name),
             }
         }
     }
@@ -225,28 +225,28 @@ impl<'d> Loader<'d> {
             unreadable: &self.callees.unreadable,
             catalogue,
         };
-        let read = self.scenarios.iter().filter_map(|(file, head)| {
+        let parsed = self.scenarios.iter().filter_map(|(file, header)| {
             let sink = &mut sinks[*file];
-            let before = sink.error_count();
-            parse_scenario(head, loaded, sink).filter(|_| sink.error_count() == before)
+            let errors_before = sink.error_count();
+            parse_scenario(header, loaded, sink).filter(|_| sink.error_count() == errors_before)
         });
-        read.map(Arc::new).collect()
+        parsed.map(Arc::new).collect()
     }
 
     fn register_unique_name(
         &mut self,
-        head: &document::DocumentHeader<'_>,
+        header: &document::DocumentHeader<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) {
-        let key = (head.kind, head.name.clone());
-        let (line, column) = diagnostic::line_and_column(sink.text(), head.name_span.start);
-        let place = format!("{}:{line}:{column}", sink.file());
+        let key = (header.kind, header.name.clone());
+        let (line, column) = diagnostic::line_and_column(sink.text(), header.name_span.start);
+        let location = format!("{}:{line}:{column}", sink.file());
         if let Some(first) = self.names.get(&key) {
-            let what = head.kind.noun();
-            let message = format!("the {what} `{}` is already defined at {first}", head.name);
-            sink.add(&codes::DUPLICATE_NAME, &head.name_span, message);
+            let what = header.kind.noun();
+            let message = format!("the {what} `{}` is already defined at {first}", header.name);
+            sink.add(&codes::DUPLICATE_NAME, &header.name_span, message);
         } else {
-            self.names.insert(key, place);
+            self.names.insert(key, location);
         }
     }
 
@@ -263,49 +263,49 @@ impl<'d> Loader<'d> {
 
     /// The response `first` and all responses that it inhibits, directly or transitively.
     fn transitively_inhibited<'s>(&'s self, first: &'s ResponseName) -> BTreeSet<&'s ResponseName> {
-        let (mut all, mut open) = (BTreeSet::from([first]), vec![first]);
-        while let Some(name) = open.pop() {
+        let (mut inhibited, mut to_visit) = (BTreeSet::from([first]), vec![first]);
+        while let Some(name) = to_visit.pop() {
             let found = self.responses.iter().filter(|(_, response, _)| response.name == *name);
-            open.extend(
+            to_visit.extend(
                 found
                     .flat_map(|(_, response, _)| &response.inhibits)
-                    .filter(|next| all.insert(next)),
+                    .filter(|next| inhibited.insert(next)),
             );
         }
-        all
+        inhibited
     }
 
     /// Checks a response's references to playbooks and other responses.
     fn check_response_references(
         &self,
         response: &Response,
-        places: &ResponseSpans,
+        spans: &ResponseSpans,
         sink: &mut DiagnosticSink<'_>,
     ) {
-        for (name, place) in response.inhibits.iter().zip(&places.inhibits) {
+        for (name, span) in response.inhibits.iter().zip(&spans.inhibits) {
             if self.is_missing(DocumentKind::Response, name.as_str()) {
                 let message = format!("there is no response `{name}`");
                 let help = suggest(name.as_str(), &self.names_of_kind(DocumentKind::Response));
-                sink.push(&codes::UNKNOWN_RESPONSE, place, message, help);
+                sink.push(&codes::UNKNOWN_RESPONSE, span, message, help);
             } else if self.transitively_inhibited(name).contains(&response.name) {
                 let message =
                     format!("inhibiting `{name}` creates a cycle back to `{}`", response.name);
                 sink.add_help(
                     &codes::INHIBITS_CIRCLE,
-                    place,
+                    span,
                     message,
                     "let only the higher-priority response inhibit the other",
                 );
             }
         }
-        if let Some(place) = places.quarantine.as_ref().filter(|_| response.inhibits.is_empty()) {
+        if let Some(span) = spans.quarantine.as_ref().filter(|_| response.inhibits.is_empty()) {
             let message = "`quarantine` has no effect because `inhibits` is empty";
-            sink.add(&codes::QUARANTINE_ALONE, place, message);
+            sink.add(&codes::QUARANTINE_ALONE, span, message);
         }
-        check_diagnostic_rungs(response, places, &self.callees.read, sink);
-        for (rung, place) in response.ladder.iter().zip(&places.rungs) {
+        check_diagnostic_rungs(response, spans, &self.callees.read, sink);
+        for (rung, rung_spans) in response.ladder.iter().zip(&spans.rungs) {
             if let Some(playbook) = self.callees.read.get(&rung.playbook) {
-                check_rung_params(rung, place, playbook, sink);
+                check_rung_params(rung, rung_spans, playbook, sink);
                 if response.about.uses_custom_evidence()
                     && playbook.destroys != DestructionLevel::Nothing
                 {
@@ -314,15 +314,15 @@ impl<'d> Loader<'d> {
                         playbook.name
                     );
                     let help = "use `about: etcd`, or `destroys: nothing` if the playbook leaves etcd alone";
-                    sink.add_help(&codes::OUT_OF_RANGE, &place.playbook, message, help);
+                    sink.add_help(&codes::OUT_OF_RANGE, &rung_spans.playbook, message, help);
                 }
                 if rung.is_retried && playbook.destroys != DestructionLevel::Nothing {
                     let message =
                         format!("{} is destructive, so its rung cannot set `retry`", playbook.name);
-                    sink.add_help(&codes::OUT_OF_RANGE, &place.playbook, message, "remove `retry`");
+                    sink.add_help(&codes::OUT_OF_RANGE, &rung_spans.playbook, message, "remove `retry`");
                 }
                 if let Some(mode) =
-                    place.mode.as_ref().filter(|_| playbook.destroys != DestructionLevel::Nothing)
+                    rung_spans.mode.as_ref().filter(|_| playbook.destroys != DestructionLevel::Nothing)
                 {
                     let message = format!(
                         "{} is destructive, so its rung cannot set `mode: auto`",
@@ -335,7 +335,7 @@ impl<'d> Loader<'d> {
                 let message = format!("there is no playbook `{}`", rung.playbook);
                 let help =
                     suggest(rung.playbook.as_str(), &self.names_of_kind(DocumentKind::Playbook));
-                sink.push(&codes::UNKNOWN_PLAYBOOK, &place.playbook, message, help);
+                sink.push(&codes::UNKNOWN_PLAYBOOK, &rung_spans.playbook, message, help);
             }
         }
     }
@@ -344,24 +344,24 @@ impl<'d> Loader<'d> {
 /// The shortest call cycle of each playbook that is part of one.
 fn find_call_cycles(waiting: &[PendingPlaybook<'_>]) -> BTreeMap<PlaybookName, Vec<PlaybookName>> {
     let calls: BTreeMap<&str, &[PlaybookName]> =
-        waiting.iter().map(|one| (one.head.name.as_str(), one.calls.as_slice())).collect();
-    let round = |name: &str| {
+        waiting.iter().map(|pending| (pending.header.name.as_str(), pending.calls.as_slice())).collect();
+    let shortest_cycle = |name: &str| {
         let mut callers: BTreeMap<&str, &str> = BTreeMap::new();
-        let mut front = VecDeque::from([name]);
-        while let Some(caller) = front.pop_front() {
+        let mut queue = VecDeque::from([name]);
+        while let Some(caller) = queue.pop_front() {
             for next in calls.get(caller).into_iter().copied().flatten() {
                 if next.as_str() == name {
                     return Some(reconstruct_cycle(name, caller, &callers));
                 }
                 if !callers.contains_key(next.as_str()) {
                     callers.insert(next.as_str(), caller);
-                    front.push_back(next.as_str());
+                    queue.push_back(next.as_str());
                 }
             }
         }
         None
     };
-    let found = calls.keys().filter_map(|name| Some((PlaybookName::from(*name), round(name)?)));
+    let found = calls.keys().filter_map(|name| Some((PlaybookName::from(*name), shortest_cycle(name)?)));
     found.collect()
 }
 
@@ -386,7 +386,7 @@ fn reconstruct_cycle<'n>(
 /// that name before a release added the rung, and must keep loading.
 fn drop_mismatched_optional_rungs(
     response: &mut Response,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
     playbooks: &BTreeMap<PlaybookName, Arc<Playbook>>,
     sink: &mut DiagnosticSink<'_>,
 ) {
@@ -400,13 +400,13 @@ fn drop_mismatched_optional_rungs(
                 "this optional rung is skipped, because {} cannot be a diagnostic: {why}",
                 playbook.name
             );
-            sink.add(&codes::DEAD_RUNG, &places.rungs.remove(index).playbook, message);
+            sink.add(&codes::DEAD_RUNG, &spans.rungs.remove(index).playbook, message);
             response.ladder.remove(index);
             continue;
         }
-        let mut given = rung.with.iter();
+        let mut arguments = rung.with.iter();
         if call::missing_params(&playbook.params, |name| rung.with.contains_key(name)).count() == 0
-            && given.all(|(name, arg)| call::check_callee_param(playbook, name, arg).is_ok())
+            && arguments.all(|(name, arg)| call::check_callee_param(playbook, name, arg).is_ok())
         {
             continue;
         }
@@ -416,7 +416,7 @@ fn drop_mismatched_optional_rungs(
         );
         let help =
             "correct `with`, or rename the playbook if it replaces a built-in one by accident";
-        sink.add_help(&codes::DEAD_RUNG, &places.rungs.remove(index).playbook, message, help);
+        sink.add_help(&codes::DEAD_RUNG, &spans.rungs.remove(index).playbook, message, help);
         response.ladder.remove(index);
     }
 }
@@ -425,24 +425,24 @@ fn drop_mismatched_optional_rungs(
 /// remembers its diagnostics by playbook.
 fn check_diagnostic_rungs(
     response: &Response,
-    places: &ResponseSpans,
+    spans: &ResponseSpans,
     playbooks: &BTreeMap<PlaybookName, Arc<Playbook>>,
     sink: &mut DiagnosticSink<'_>,
 ) {
     let mut seen = BTreeSet::new();
-    let rungs = response.ladder.iter().zip(&places.rungs);
-    for (rung, place) in rungs.filter(|(rung, _)| rung.is_diagnostic) {
+    let rungs = response.ladder.iter().zip(&spans.rungs);
+    for (rung, rung_spans) in rungs.filter(|(rung, _)| rung.is_diagnostic) {
         let name = &rung.playbook;
         if !seen.insert(name) {
             let message =
                 format!("{name} is already a diagnostic rung, and runs only once per incident");
             let help = "write one playbook that calls it twice";
-            sink.add_help(&codes::BAD_DIAGNOSTIC, &place.playbook, message, help);
-        } else if let Some(why) = playbooks.get(name).and_then(|one| unsuitable_reason(one)) {
+            sink.add_help(&codes::BAD_DIAGNOSTIC, &rung_spans.playbook, message, help);
+        } else if let Some(why) = playbooks.get(name).and_then(|playbook| unsuitable_reason(playbook)) {
             let message = format!("{name} cannot be a diagnostic: {why}");
             let help = "a diagnostic must only read; remove `diagnostic`, or declare `changes: nothing` for a \
                         command or request that changes nothing";
-            sink.add_help(&codes::BAD_DIAGNOSTIC, &place.playbook, message, help);
+            sink.add_help(&codes::BAD_DIAGNOSTIC, &rung_spans.playbook, message, help);
         }
     }
 }
@@ -450,25 +450,25 @@ fn check_diagnostic_rungs(
 /// Checks a rung's `with` against the playbook's declared parameters.
 fn check_rung_params(
     rung: &Rung,
-    place: &RungSpans,
+    rung_spans: &RungSpans,
     playbook: &Playbook,
     sink: &mut DiagnosticSink<'_>,
 ) {
     for (name, arg) in &rung.with {
-        let at = place.with.get(name).unwrap_or(&place.playbook);
+        let span = rung_spans.with.get(name).unwrap_or(&rung_spans.playbook);
         if let Err((message, help)) = call::check_callee_param(playbook, name, arg) {
-            sink.push(&codes::BAD_WITH, at, message, help);
+            sink.push(&codes::BAD_WITH, span, message, help);
         } else if let Some(text) = arg.literal_text()
             && rung.definitions.iter().any(|definition| definition.name == text)
         {
             let message = format!("`{text}` is plain text here, but `let` defines that name");
             let help = format!("write `\"${{{text}}}\"` to use its value");
-            sink.add_help(&codes::BAD_WITH, at, message, help);
+            sink.add_help(&codes::BAD_WITH, span, message, help);
         }
     }
     for param in call::missing_params(&playbook.params, |name| rung.with.contains_key(name)) {
         let message = format!("{} needs the parameter `{}`", playbook.name, param.name);
         let help = format!("add `with: {{{}: …}}`", param.name);
-        sink.add_help(&codes::BAD_WITH, &place.playbook, message, help);
+        sink.add_help(&codes::BAD_WITH, &rung_spans.playbook, message, help);
     }
 }

@@ -56,7 +56,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Whether a signal of some response matches an alert.
+    /// Whether a signal of some response matches an alert with these labels.
     pub fn matches(&self, labels: &crate::alert::labels::Labels) -> bool {
         self.responses.values().any(|response| response.matching_signals(labels).next().is_some())
     }
@@ -76,7 +76,8 @@ impl Rules {
         alerts.iter().filter(move |alert| {
             let name = alert.labels.get("alertname");
             last.take_if(|(last, _)| *last != name);
-            last.get_or_insert_with(|| (name, self.may_match_alert_name(name))).1
+            let (_, may_match) = last.get_or_insert_with(|| (name, self.may_match_alert_name(name)));
+            *may_match
         })
     }
 
@@ -101,6 +102,6 @@ impl Rules {
 }
 
 /// Whether any diagnostic is an error, which makes the rules unusable.
-pub fn has_errors(found: &[Diagnostic]) -> bool {
-    found.iter().any(|found| found.severity == Severity::Error)
+pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
+    diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
 }

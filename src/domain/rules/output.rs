@@ -31,11 +31,13 @@ pub struct SurvivorChoice {
     /// The survivor's etcd version, if known.
     pub version: Option<String>,
     /// The number of WAL entries that etcd reported discarding when it was started on a copy of the survivor's data.
+    #[deprecated(note = "RENAME discarded_wal_entries")]
     pub discarded: Option<u64>,
     /// The survivor's revision, and the members whose data was read.
     pub data: SurvivingData,
     /// Whether the chosen data may be from a different history than the cluster's, so that their revisions cannot be
     /// compared. This applies to a backup of an earlier cluster, and to data that was replaced.
+    #[deprecated(note = "RENAME may_have_other_history")]
     pub may_be_foreign: bool,
     /// Whether a backup holds more data than the survivor. The rebuild then needs approval.
     pub has_better_backup: bool,
@@ -54,13 +56,13 @@ impl SurvivorChoice {
     pub fn from_output(output: &Value) -> Option<Self> {
         let count = |value: &Value| value.as_int().and_then(|count| u64::try_from(count).ok());
         let notes = output.get("notes").and_then(Value::as_list).into_iter().flatten();
-        let (mut read, mut excluded) = (BTreeMap::new(), BTreeMap::new());
-        for one in output.get("candidates").and_then(Value::as_list).into_iter().flatten() {
-            let Some(name) = one.get("member").and_then(Value::as_str) else { continue };
-            if let Some(why) = one.get("why_not").and_then(Value::as_str) {
+        let (mut log_revisions, mut excluded) = (BTreeMap::new(), BTreeMap::new());
+        for candidate in output.get("candidates").and_then(Value::as_list).into_iter().flatten() {
+            let Some(name) = candidate.get("member").and_then(Value::as_str) else { continue };
+            if let Some(why) = candidate.get("why_not").and_then(Value::as_str) {
                 excluded.insert(name.into(), why.to_owned());
             } else {
-                read.insert(name.into(), one.get("log_revision").and_then(Value::as_int));
+                log_revisions.insert(name.into(), candidate.get("log_revision").and_then(Value::as_int));
             }
         }
         Some(Self {
@@ -68,7 +70,7 @@ impl SurvivorChoice {
             id: parse_id_field(output, "id")?,
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
             discarded: output.get("discarded").and_then(count),
-            data: SurvivingData { revision: output.get("revision")?.as_int()?, read },
+            data: SurvivingData { revision: output.get("revision")?.as_int()?, read: log_revisions },
             may_be_foreign: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
             newer_backup: output.get("newer_backup").and_then(|it| {

@@ -118,12 +118,12 @@ keys! {
 
 impl<'d> Override<'d> {
     pub(super) fn parse(
-        head: &DocumentHeader<'d>,
+        header: &DocumentHeader<'d>,
         source: &'d str,
         file: usize,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<Self> {
-        let mut fields = MapReader::of(head.spec, sink)?;
+        let mut fields = MapReader::of(header.spec, sink)?;
         let response = fields.require("response", sink);
         let clusters = fields.get("clusters").map(|node| read_cluster_names(node, sink));
         let is_disabled = fields.get("disabled").and_then(|node| boolean(node, sink));
@@ -140,7 +140,7 @@ impl<'d> Override<'d> {
         NamingConvention::Kebab.read(response?, sink)?;
         Some(Self {
             file,
-            name: head.name.clone(),
+            name: header.name.clone(),
             source,
             response: response?,
             clusters: clusters.unwrap_or_default(),
@@ -179,7 +179,7 @@ impl<'d> Override<'d> {
             self.approval.and_then(|node| parse::parse_approval(node, response.approval, sink));
         response.approval = approval.unwrap_or(response.approval);
         if let Some(node) = self.return_to_service {
-            response.return_to_service = parse::parse_return(node, sink);
+            response.return_to_service = parse::parse_return_to_service(node, sink);
         }
         if let Some(node) = self.impact {
             parse::apply_impact(node, &mut response, sink);
@@ -209,7 +209,7 @@ impl<'d> RungChange<'d> {
 
     fn apply(
         &self,
-        name: &str,
+        override_name: &str,
         ladder: &mut [Rung],
         rules: &mut Rules,
         sink: &mut DiagnosticSink<'_>,
@@ -224,7 +224,7 @@ impl<'d> RungChange<'d> {
                 rung.after = after;
             }
         }
-        self.set_mode(name, &mut rungs, &playbooks, sink);
+        self.set_mode(override_name, &mut rungs, &playbooks, sink);
         self.set_params(&mut rungs, &playbooks, &mut rules.overridden, sink);
         if let Some(timeout) = self.timeout.and_then(|node| duration(node, &TIMEOUT_RANGE, sink)) {
             for playbook in playbooks {
@@ -255,27 +255,27 @@ impl<'d> RungChange<'d> {
 
     fn set_mode(
         &self,
-        name: &str,
+        override_name: &str,
         rungs: &mut [&mut Rung],
         playbooks: &[Arc<Playbook>],
         sink: &mut DiagnosticSink<'_>,
     ) {
         let Some(node) = self.mode else { return };
         let mode = read_keyword(node, &Mode::ALL.map(Mode::label), sink).and_then(Mode::parse);
-        let destroys = |rung: &Rung| {
+        let is_destructive = |rung: &Rung| {
             let playbook = playbooks.iter().find(|playbook| playbook.name == rung.playbook);
             playbook.is_some_and(|playbook| playbook.destroys != DestructionLevel::Nothing)
         };
         let is_auto = mode == Some(Mode::Auto);
-        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && destroys(rung))
+        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && is_destructive(rung))
         {
             let message = format!("an override cannot remove the approval of {}", rung.playbook);
             let help = "name a destructive playbook in the cluster's `policy`, \
                         or use `playbook` to select one that destroys nothing";
             return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
         }
-        let is_named = self.playbook.is_some();
-        if is_named
+        let names_playbook = self.playbook.is_some();
+        if names_playbook
             && mode == Some(Mode::Propose)
             && rungs.iter().all(|rung| rung.is_diagnostic)
             && !rungs.is_empty()
@@ -286,15 +286,15 @@ impl<'d> RungChange<'d> {
         }
         for rung in rungs {
             if rung.is_diagnostic {
-                if is_named && mode == Some(Mode::Observe) {
+                if names_playbook && mode == Some(Mode::Observe) {
                     rung.mode = mode;
                 }
-            } else if is_named || !rung.is_optional || !is_auto {
+            } else if names_playbook || !rung.is_optional || !is_auto {
                 let is_implicit =
-                    is_auto && !is_named && self.rung.is_none() && rung.mode == Some(Mode::Propose);
-                rung.mode_override = Some(ModeOverride { name: name.into(), is_auto, is_implicit });
+                    is_auto && !names_playbook && self.rung.is_none() && rung.mode == Some(Mode::Propose);
+                rung.mode_override = Some(ModeOverride { name: override_name.into(), is_auto, is_implicit });
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
-                rung.mode = if is_auto && destroys(rung) { None } else { mode };
+                rung.mode = if is_auto && is_destructive(rung) { None } else { mode };
             }
         }
     }
@@ -353,20 +353,20 @@ fn read_cluster_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Cluster
         .collect()
 }
 
-/// Applies the overrides for all clusters in file order, then those for named clusters. `known` has the name of every
-/// response, including those with errors.
+/// Applies the overrides for all clusters in file order, then those for named clusters. `response_names` has the
+/// name of every response, including those with errors.
 pub(super) fn apply_overrides(
     overrides: &[Override<'_>],
-    known: &[&str],
+    response_names: &[&str],
     rules: &mut Rules,
     sinks: &mut [DiagnosticSink<'_>],
 ) {
     let mut by_cluster: BTreeMap<&ClusterName, Vec<usize>> = BTreeMap::new();
     for (index, one) in overrides.iter().enumerate() {
         let (name, sink) = (one.response_name(), &mut sinks[one.file]);
-        if !known.contains(&name) {
+        if !response_names.contains(&name) {
             let message = format!("there is no response `{name}` to override");
-            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, known));
+            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, response_names));
         } else if one.clusters.is_empty() {
             one.apply(rules, sink);
         }
@@ -378,14 +378,14 @@ pub(super) fn apply_overrides(
     let mut shared: BTreeMap<Vec<usize>, Arc<Rules>> = BTreeMap::new();
     let mut clusters = BTreeMap::new();
     for (cluster, indexes) in by_cluster {
-        let own = shared.entry(indexes).or_insert_with_key(|indexes| {
-            let mut own = rules.clone();
+        let cluster_rules = shared.entry(indexes).or_insert_with_key(|indexes| {
+            let mut cluster_rules = rules.clone();
             for one in indexes.iter().map(|index| &overrides[*index]) {
-                one.apply(&mut own, &mut sinks[one.file]);
+                one.apply(&mut cluster_rules, &mut sinks[one.file]);
             }
-            Arc::new(own)
+            Arc::new(cluster_rules)
         });
-        clusters.insert(cluster.clone(), own.clone());
+        clusters.insert(cluster.clone(), cluster_rules.clone());
     }
     rules.overridden.clusters = clusters;
 }
@@ -407,7 +407,7 @@ pub fn override_schema() -> FileSchema {
         optional_key("grace", optional(GraceKeys::describe()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
         optional_key("guards", optional(GuardKeys::describe()), "As in a response."),
         optional_key("concurrency", CONCURRENCY.schema(), "As in a response. It replaces the whole setting."),
-        response_keys::return_key(),
+        response_keys::return_to_service_key(),
         response_keys::impact_key(),
         optional_key("approval", optional(ApprovalKeys::describe()), "As in a response."),
     ]);

@@ -52,6 +52,7 @@ impl RepairComponent {
     }
 
     /// Whether repairs go through Kubernetes, and therefore end if etcd or the API servers fail.
+    #[deprecated(note = "RENAME is_repaired_through_kubernetes")]
     pub fn is_of_kubernetes(self) -> bool {
         match self {
             Self::Etcd | Self::Host | Self::Custom => false,
@@ -87,6 +88,7 @@ pub struct Response {
     /// The condition that opens an incident.
     pub when: Expr,
     /// Whether quorate's own probes can open an incident without an alert (`watch` in YAML).
+    #[deprecated(note = "RENAME is_always_probe_triggered")]
     pub opens_by_poll: bool,
     /// Whether the cluster's `triggers` decide what opens an incident (`watch: auto` in YAML).
     pub follows_triggers: bool,
@@ -100,8 +102,8 @@ pub struct Response {
     pub queries: BTreeMap<String, Template>,
     /// The condition that must hold in every probe of the grace period.
     pub confirm: Expr,
-    /// By alert name, the condition under which that alert describes the fault that probes show. A silence of that name
-    /// then holds the incident.
+    /// By alert name, the condition under which that alert describes the fault that probes show. While it is true,
+    /// an Alertmanager silence of that name keeps the repair from starting.
     pub silenced_by: BTreeMap<String, Expr>,
     /// The responses that must wait while this one has an open incident and its component's health is in doubt.
     pub inhibits: Vec<ResponseName>,
@@ -127,28 +129,32 @@ pub struct Response {
 
 impl Response {
     /// Whether probes open this response's incidents in `cluster`.
+    #[deprecated(note = "RENAME is_probe_triggered_in")]
     pub fn is_watched_in(&self, cluster: &Cluster) -> bool {
         self.opens_by_poll || (self.follows_triggers && cluster.has_probe_trigger())
     }
 
     /// Whether alerts open this response's incidents in `cluster`.
+    #[deprecated(note = "RENAME is_alert_triggered_in")]
     pub(crate) fn is_alerted_in(&self, cluster: &Cluster) -> bool {
         !self.follows_triggers || cluster.triggers != Triggers::Probes
     }
 
-    /// Evaluates `confirm`, with two exceptions. For a response about `host` or `custom`, the result is false while
-    /// none of its alerts is firing. That also holds for a `node` response that probes do not open, if the node is ready.
-    /// Otherwise it is unknown while one of the Prometheus queries has no value, or while
-    /// the host that a `host` response is about is not found.
-    pub(crate) fn evaluate_confirm(&self, known: &dyn Variables) -> Result<bool, EvalError> {
-        let read = |root: &str, name: &str| known.root(root)?.get(name).cloned();
-        let firing = |name: &String| read("signals", name)?.get("firing").and_then(Value::as_int);
-        let rests_on_alert = || {
+    /// Evaluates `confirm`, with two exceptions:
+    ///
+    /// - It is false if no alert is firing and alerts are the only evidence: the response is about `host` or `custom`,
+    ///   or it is about a node that is ready and probes do not open its incidents.
+    /// - Otherwise it is unknown if a Prometheus query has no value, or the host of a `host` response is not found.
+    pub(crate) fn evaluate_confirm(&self, variables: &dyn Variables) -> Result<bool, EvalError> {
+        let read_field = |root: &str, name: &str| variables.root(root)?.get(name).cloned();
+        let firing_count = |name: &String| read_field("signals", name)?.get("firing").and_then(Value::as_int);
+        // Probes find the subject's node ready, and they do not open this response's incidents.
+        let is_alert_only_evidence = || {
             let label = self.subject.iter().find(|label| *label == "node");
             let node =
-                read("subject", label.or(self.subject.iter().find(|label| *label != "cluster"))?)?;
-            let is_ready = read("nodes", node.as_str()?)?.get("verdict")?.as_str()? == "ready";
-            let has_probe_trigger = read("cluster", "triggers").is_some_and(|triggers| {
+                read_field("subject", label.or(self.subject.iter().find(|label| *label != "cluster"))?)?;
+            let is_ready = read_field("nodes", node.as_str()?)?.get("verdict")?.as_str()? == "ready";
+            let has_probe_trigger = read_field("cluster", "triggers").is_some_and(|triggers| {
                 triggers
                     .as_list()
                     .is_some_and(|all| all.iter().any(|it| it.as_str() == Some("probes")))
@@ -156,18 +162,18 @@ impl Response {
             Some(is_ready && !self.opens_by_poll && !(self.follows_triggers && has_probe_trigger))
         };
         if (self.about.uses_custom_evidence()
-            || (self.about == RepairComponent::Node && rests_on_alert() == Some(true)))
-            && self.signals.keys().all(|name| firing(name) == Some(0))
+            || (self.about == RepairComponent::Node && is_alert_only_evidence() == Some(true)))
+            && self.signals.keys().all(|name| firing_count(name) == Some(0))
         {
             return Ok(false);
         }
         let unknown = |path| Err(EvalError::Unknown { path, span: 0..0 });
-        if self.about == RepairComponent::Host && known.root("host").is_none() {
+        if self.about == RepairComponent::Host && variables.root("host").is_none() {
             return unknown("host".into());
         }
-        match self.queries.keys().find(|name| read("queries", name).is_none()) {
+        match self.queries.keys().find(|name| read_field("queries", name).is_none()) {
             Some(name) => unknown(format!("queries.{name}")),
-            None => self.confirm.eval_bool(known),
+            None => self.confirm.eval_bool(variables),
         }
     }
 
@@ -180,10 +186,10 @@ impl Response {
     pub fn first_eligible_rung(
         &self,
         rungs: Range<usize>,
-        known: &dyn Variables,
+        variables: &dyn Variables,
     ) -> Option<(usize, &Rung)> {
         let mut rungs = self.ladder.iter().enumerate().skip(rungs.start).take(rungs.len());
-        rungs.find(|(_, rung)| !rung.is_diagnostic && rung.applies(known))
+        rungs.find(|(_, rung)| !rung.is_diagnostic && rung.applies(variables))
     }
 
     /// Whether a rung with `retry` runs this playbook.
@@ -198,8 +204,8 @@ impl Response {
 
     /// The names of the signals that an alert with these labels matches.
     pub fn matching_signals<'a>(&'a self, labels: &'a Labels) -> impl Iterator<Item = &'a str> {
-        let hit = |matchers: &Vec<Matchers>| matchers.iter().any(|matcher| matcher.matches(labels));
-        self.signals.iter().filter(move |(_, all)| hit(all)).map(|(name, _)| name.as_str())
+        let any_matches = |matchers: &Vec<Matchers>| matchers.iter().any(|matcher| matcher.matches(labels));
+        self.signals.iter().filter(move |(_, all)| any_matches(all)).map(|(name, _)| name.as_str())
     }
 }
 
@@ -259,12 +265,12 @@ pub enum NodeLimit {
 }
 
 impl NodeLimit {
-    /// The limit for a total of `all` nodes. A non-zero percentage allows at least one, even in a two-node cluster.
-    pub fn limit_for_total(self, all: usize) -> usize {
+    /// The limit out of `total` nodes. A non-zero percentage allows at least one, even in a two-node cluster.
+    pub fn limit_for_total(self, total: usize) -> usize {
         match self {
-            Self::Nodes(most) => most,
+            Self::Nodes(count) => count,
             Self::Percent(0) => 0,
-            Self::Percent(percent) => (all * percent / 100).max(1),
+            Self::Percent(percent) => (total * percent / 100).max(1),
         }
     }
 }
@@ -282,8 +288,8 @@ pub struct Concurrency {
 
 impl Concurrency {
     /// The limit in a cluster with this many nodes.
-    pub fn limit_for_total(self, all: usize) -> usize {
-        self.limit.limit_for_total(all).max(self.min).min(self.max)
+    pub fn limit_for_total(self, total: usize) -> usize {
+        self.limit.limit_for_total(total).max(self.min).min(self.max)
     }
 }
 
@@ -369,6 +375,7 @@ pub struct Rung {
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
     pub(crate) definitions: Vec<Definition>,
     /// The platform capabilities that the playbook needs. The loader sets them once it has parsed the playbooks.
+    #[deprecated(note = "RENAME needed_capabilities")]
     pub(crate) needs: Vec<PlatformCapability>,
 }
 
@@ -379,20 +386,21 @@ pub(crate) struct ModeOverride {
     pub(crate) name: String,
     /// Whether it removes the approval.
     pub(crate) is_auto: bool,
-    /// Whether it does not name the rung, although that would ask in every mode.
+    /// Whether it sets `auto` on a rung that had `mode: propose`, without selecting it by `playbook` or `rung`.
+    #[deprecated(note = "RENAME removes_approval_implicitly")]
     pub(crate) is_implicit: bool,
 }
 
 impl Rung {
     /// The variables that the rung's `when` and `with` can use: those of the response, and those that its `let`
     /// defines.
-    pub(crate) fn variables<'a>(&'a self, known: &'a dyn Variables) -> RungVariables<'a> {
-        RungVariables::new(&self.definitions, known)
+    pub(crate) fn variables<'a>(&'a self, response_variables: &'a dyn Variables) -> RungVariables<'a> {
+        RungVariables::new(&self.definitions, response_variables)
     }
 
     /// The capabilities that the playbook needs and `cluster.etcd.capabilities` lacks.
-    pub(crate) fn missing_capabilities(&self, known: &dyn Variables) -> Vec<PlatformCapability> {
-        let cluster = known.root("cluster");
+    pub(crate) fn missing_capabilities(&self, variables: &dyn Variables) -> Vec<PlatformCapability> {
+        let cluster = variables.root("cluster");
         let etcd = cluster.as_ref().and_then(|cluster| cluster.get("etcd"));
         let Some(present) = etcd.and_then(|etcd| etcd.get("capabilities")?.as_list()) else {
             return Vec::new();
@@ -404,15 +412,15 @@ impl Rung {
 
     /// Whether `when` is true or omitted, and the platform has the capabilities that the playbook needs. An optional
     /// or diagnostic rung never applies if its own mode is `observe`, in which it would block the rest of the ladder.
-    pub(crate) fn applies(&self, known: &dyn Variables) -> bool {
+    pub(crate) fn applies(&self, response_variables: &dyn Variables) -> bool {
         if (self.is_optional || self.is_diagnostic) && self.mode == Some(Mode::Observe) {
             return false;
         }
-        if !self.missing_capabilities(known).is_empty() {
+        if !self.missing_capabilities(response_variables).is_empty() {
             return false;
         }
         let Some(when) = &self.when else { return true };
-        self.variables(known).evaluate(|known| when.eval_bool(known)) == Ok(true)
+        self.variables(response_variables).evaluate(|variables| when.eval_bool(variables)) == Ok(true)
     }
 
     /// The name of the playbook parameter that the rung's `with` sets to exactly `${expression}`, either directly or

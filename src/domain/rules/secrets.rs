@@ -51,14 +51,14 @@ pub fn mask(message: &str) -> String {
 /// Masks the secrets in the text of a file, given that file's diagnostics.
 ///
 /// An unknown key could hold anything, so its value is masked too, unless the key is a misspelling of a harmless one.
-pub fn mask_file<'d>(text: &str, found: impl Iterator<Item = &'d Diagnostic>) -> String {
+pub fn mask_file<'d>(text: &str, diagnostics: impl Iterator<Item = &'d Diagnostic>) -> String {
     let is_harmless = |key: &str| !key.contains("_file") && !key.contains("token");
-    let unknown = found
-        .filter(|one| one.id == codes::UNKNOWN_KEY.id)
-        .filter(|one| !one.meant_key.as_deref().is_some_and(is_harmless))
-        .filter_map(|one| {
-            let colon = text.get(one.span.end..)?.find(':')?;
-            scalar_after(text, one.span.end + colon + 1)
+    let unknown = diagnostics
+        .filter(|diagnostic| diagnostic.id == codes::UNKNOWN_KEY.id)
+        .filter(|diagnostic| !diagnostic.meant_key.as_deref().is_some_and(is_harmless))
+        .filter_map(|diagnostic| {
+            let colon = text.get(diagnostic.span.end..)?.find(':')?;
+            scalar_after(text, diagnostic.span.end + colon + 1)
         });
     mask_ranges(text, secret_ranges_in_file(text).into_iter().chain(unknown))
 }
@@ -78,9 +78,9 @@ fn secret_ranges_in_file(text: &str) -> Vec<Range<usize>> {
 
 /// Whether the value at `span` may be a secret that was written directly under a `_file` key, which expects a path.
 pub fn may_be_inline_secret(text: &str, span: &Range<usize>) -> bool {
-    let line = text.get(..span.start).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
-    let Some(text) = text.get(line..span.end) else { return false };
-    inline_secret_ranges(text).any(|value| line + value.start >= span.start)
+    let line_start = text.get(..span.start).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
+    let Some(text) = text.get(line_start..span.end) else { return false };
+    inline_secret_ranges(text).any(|value| line_start + value.start >= span.start)
 }
 
 /// The values of `_file` keys that do not look like a path: a single word, or a URL.

@@ -44,13 +44,13 @@ impl UnreadableDocuments {
 
     /// Whether an unreadable document is known to have this kind and name.
     pub fn has(&self, kind: DocumentKind, name: &str) -> bool {
-        self.0.iter().any(|(own, called)| *own == Some(kind) && called.as_deref() == Some(name))
+        self.0.iter().any(|(recorded_kind, recorded_name)| *recorded_kind == Some(kind) && recorded_name.as_deref() == Some(name))
     }
 
     /// Whether an unreadable document could have this kind and name.
     pub fn may_contain(&self, kind: DocumentKind, name: &str) -> bool {
-        self.0.iter().any(|(own, called)| {
-            own.is_none_or(|own| own == kind) && called.as_ref().is_none_or(|called| called == name)
+        self.0.iter().any(|(recorded_kind, recorded_name)| {
+            recorded_kind.is_none_or(|it| it == kind) && recorded_name.as_ref().is_none_or(|it| it == name)
         })
     }
 }
@@ -60,6 +60,6 @@ fn parse_top_level_value(key: &str, document: &str) -> Option<Node> {
     let mut lines = document.lines().skip_while(|line| !line.starts_with(key));
     let first = lines.next()?;
     let below = lines.take_while(|line| line.is_empty() || line.starts_with([' ', '\t', '#']));
-    let own = std::iter::once(first).chain(below).collect::<Vec<_>>().join("\n");
-    documents(&own).0.first()?.root.get(key).cloned()
+    let section = std::iter::once(first).chain(below).collect::<Vec<_>>().join("\n");
+    documents(&section).0.first()?.root.get(key).cloned()
 }

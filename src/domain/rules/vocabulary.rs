@@ -78,9 +78,9 @@ pub fn playbook_schema(params: Type) -> Schema {
     with_variables(schema, &["cluster", "run", ALERT_VARIABLE, "steps"], &[])
 }
 
-/// Adds these variables to a schema. `names` are the fields of one whose field names come from a rule file.
-pub(super) fn with_variables(mut schema: Schema, variables: &[&str], names: &[&str]) -> Schema {
+/// Adds these variables to a schema. `field_names` are the fields of one whose field names come from a rule file.
+pub(super) fn with_variables(mut schema: Schema, variables: &[&str], field_names: &[&str]) -> Schema {
     let chosen = VARIABLES.iter().filter(|variable| variables.contains(&variable.name));
-    schema.bindings.extend(chosen.map(|it| (it.name.into(), it.shape.to_type(names))));
+    schema.bindings.extend(chosen.map(|it| (it.name.into(), it.shape.to_type(field_names))));
     schema
 }

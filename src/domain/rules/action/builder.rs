@@ -35,8 +35,8 @@ impl ActionSpec {
 
     /// Sets the Kubernetes permissions that the action may need.
     #[must_use]
-    pub fn needs_permissions(self, verbs: &'static [RequiredRbacRule]) -> Self {
-        Self { permissions: verbs, ..self }
+    pub fn needs_permissions(self, rules: &'static [RequiredRbacRule]) -> Self {
+        Self { permissions: rules, ..self }
     }
 
     /// Sets the capabilities that the etcd members' platform must have. An action that uses only etcd's API needs none.
@@ -175,6 +175,7 @@ impl ActionSpec {
 
     /// Declares that the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
     #[must_use]
+    #[deprecated(note = "RENAME reports_measurements")]
     pub fn reports_figures(self) -> Self {
         Self { measures: true, ..self }
     }

@@ -147,7 +147,8 @@ impl<T, F: Form<'static>> Form<'_> for Parsed<T, F> {
     }
 
     fn read(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<T> {
-        self.1(node, sink)
+        let Self(_, parse) = self;
+        parse(node, sink)
     }
 }
 
@@ -249,7 +250,8 @@ impl<'n, F: Form<'n>> Form<'n> for AtLeastOne<F> {
     type Value = Vec<F::Value>;
 
     fn schema(&self) -> ValueSchema {
-        ValueSchema::non_empty_list(self.0.0.schema())
+        let Self(List(item), ..) = self;
+        ValueSchema::non_empty_list(item.schema())
     }
 
     fn read(&self, node: &'n Node, sink: &mut DiagnosticSink<'_>) -> Option<Self::Value> {

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// How one field is described and read.
+/// One line of a `keys!` declaration: how its field is described and read.
 pub trait Row<'n> {
     /// The type of the field.
     type Field;
@@ -50,6 +50,7 @@ pub fn describe_row<'n, T>(
 pub struct Plain<F> {
     form: F,
     need: KeyRequirement,
+    /// Whether reading reports the key if it is missing.
     is_enforced: bool,
     default: Option<Json>,
 }
@@ -147,7 +148,8 @@ impl<'n, T, F: for<'any> Form<'any, Value = T>> Row<'n> for Defaulted<F> {
     type Field = T;
 
     fn describe(&self, name: &'static str, about: &'static str) -> Vec<KeySchema> {
-        vec![optional_key(name, self.0.schema(), about).with_default(self.1.clone())]
+        let Self(form, default) = self;
+        vec![optional_key(name, form.schema(), about).with_default(default.clone())]
     }
 
     fn take(

@@ -37,19 +37,19 @@ pub fn read(
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<BTreeMap<String, Arg>> {
-    let before = sink.count();
+    let diagnostics_before = sink.count();
     let mut args = BTreeMap::new();
     if !node.is_null() {
         let mut fields = MapReader::of(node, sink)?;
-        for wanted in &spec.args {
-            let Some(value) = fields.get(wanted.name) else { continue };
-            let arg = if spec.promql_in == Some(wanted.name) {
+        for declared in &spec.args {
+            let Some(value) = fields.get(declared.name) else { continue };
+            let arg = if spec.promql_in == Some(declared.name) {
                 read_query(value, schema, sink)
             } else {
-                read_argument(value, &StoredArgType::from(&wanted.ty), schema, sink)
+                read_argument(value, &StoredArgType::from(&declared.ty), schema, sink)
             };
             if let Some(arg) = arg {
-                args.insert(wanted.name.to_owned(), arg);
+                args.insert(declared.name.to_owned(), arg);
             }
         }
         let names: Vec<&str> = spec.args.iter().map(|arg| arg.name).collect();
@@ -61,30 +61,30 @@ pub fn read(
         }
     }
     if let Some(name) = spec.changes_by
-        && let Some(at) = node
+        && let Some(value_node) = node
             .get(name)
             .filter(|_| args.get(name).is_some_and(|arg| arg.literal_text().is_none()))
     {
         let message =
             format!("`{name}` must be a literal, because it determines how the run resumes");
-        sink.add(&codes::BAD_ARGUMENT, &at.span, message);
+        sink.add(&codes::BAD_ARGUMENT, &value_node.span, message);
     }
     if let Some((name, check)) = spec.literal_arg
-        && let Some((at, arg)) = node.get(name).zip(args.get(name))
+        && let Some((value_node, arg)) = node.get(name).zip(args.get(name))
     {
-        let computed =
+        let not_literal_error =
             || format!("`{name}` must be a literal, so that no parameter or label can choose it");
-        if let Err(message) = arg.literal_text().ok_or_else(computed).and_then(check) {
-            sink.add(&codes::BAD_ARGUMENT, &at.span, message);
+        if let Err(message) = arg.literal_text().ok_or_else(not_literal_error).and_then(check) {
+            sink.add(&codes::BAD_ARGUMENT, &value_node.span, message);
         }
     }
-    let given = |name: &str| node.get(name).is_some();
-    if let Err(message) = check_required_args(spec.name, &ActionTraits::from(spec), given) {
-        let missing = spec.args.iter().find(|arg| arg.required && !given(arg.name));
+    let is_given = |name: &str| node.get(name).is_some();
+    if let Err(message) = check_required_args(spec.name, &ActionTraits::from(spec), is_given) {
+        let missing = spec.args.iter().find(|arg| arg.required && !is_given(arg.name));
         let help = missing.map_or(String::new(), |arg| format!(": {}", arg.help));
         sink.add(&codes::BAD_ARGUMENT, &action.span, format!("{message}{help}"));
     }
-    (sink.count() == before).then_some(args)
+    (sink.count() == diagnostics_before).then_some(args)
 }
 
 /// Reads a Prometheus query, whose values are escaped like those in a response's queries.
@@ -100,20 +100,20 @@ pub(super) fn read_query(
 fn check_required_args(
     action: &str,
     traits: &ActionTraits,
-    given: impl Fn(&str) -> bool,
+    is_given: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let missing = traits.takes.iter().find(|(name, takes)| takes.required && !given(name));
+    let missing = traits.takes.iter().find(|(name, declared)| declared.required && !is_given(name));
     if let Some((name, _)) = missing {
         return Err(format!("{action} needs `{name}`"));
     }
-    let optional = |name: &str| traits.takes.get(name).is_some_and(|takes| !takes.required);
-    if !(optional("member") && optional("host")) {
+    let is_optional = |name: &str| traits.takes.get(name).is_some_and(|declared| !declared.required);
+    if !(is_optional("member") && is_optional("host")) {
         return Ok(());
     }
-    let other = if optional("service") { "service" } else { "path" };
-    match (given("member"), given("host"), given(other)) {
+    let host_companion_arg = if is_optional("service") { "service" } else { "path" };
+    match (is_given("member"), is_given("host"), is_given(host_companion_arg)) {
         (true, false, false) | (false, true, true) => Ok(()),
-        (_, _, _) => Err(format!("{action} takes either `member`, or `host` and `{other}`")),
+        (_, _, _) => Err(format!("{action} takes either `member`, or `host` and `{host_companion_arg}`")),
     }
 }
 
@@ -133,15 +133,15 @@ fn read_argument(
             } else if accepts_type(ty, &template.ty()) {
                 Ok(())
             } else {
-                Err(format!("{} was expected here, not {}", describe_shape(ty), template.ty()))
+                Err(format!("{} was expected here, not {}", describe_type(ty), template.ty()))
             };
             let checked = checked.map_err(|why| sink.add(&codes::BAD_ARGUMENT, &node.span, why));
             checked.ok().map(|()| Arg::Template(template))
         }
         (
-            YamlValue::Scalar(ScalarValue::Int(whole), _),
+            YamlValue::Scalar(ScalarValue::Int(integer), _),
             StoredArgType::Int | StoredArgType::Any,
-        ) => Some(Arg::Literal(Value::Int(*whole))),
+        ) => Some(Arg::Literal(Value::Int(*integer))),
         (YamlValue::Scalar(ScalarValue::Float(number), _), StoredArgType::Any)
             if number.is_finite() =>
         {
@@ -154,27 +154,27 @@ fn read_argument(
             YamlValue::Seq(items),
             StoredArgType::List(_) | StoredArgType::Argv | StoredArgType::Any,
         ) => {
-            let inner = element_shape(ty);
-            let read: Vec<_> =
+            let inner = element_type(ty);
+            let parsed: Vec<_> =
                 items.iter().map(|item| read_argument(item, inner, schema, sink)).collect();
-            let read = read.into_iter().collect::<Option<Vec<_>>>()?;
+            let parsed = parsed.into_iter().collect::<Option<Vec<_>>>()?;
             // The program must be a literal, so that a run's parameters cannot choose it.
             if *ty == StoredArgType::Argv
-                && !read.first().and_then(Arg::literal_text).is_some_and(is_absolute_program_path)
+                && !parsed.first().and_then(Arg::literal_text).is_some_and(is_absolute_program_path)
             {
-                let message = format!("{} was expected here", describe_shape(ty));
+                let message = format!("{} was expected here", describe_type(ty));
                 sink.add(&codes::BAD_ARGUMENT, &node.span, message);
                 return None;
             }
-            Some(Arg::List(read))
+            Some(Arg::List(parsed))
         }
         (YamlValue::Map(pairs), StoredArgType::Map(_) | StoredArgType::Any) => {
-            read_map(pairs, element_shape(ty), schema, sink)
+            read_map(pairs, element_type(ty), schema, sink)
         }
         (_, _) => {
             let message = format!(
                 "{} was expected here, not {}",
-                describe_shape(ty),
+                describe_type(ty),
                 node.type_description()
             );
             sink.add(&codes::BAD_ARGUMENT, &node.span, message);
@@ -190,7 +190,7 @@ fn read_map(
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Arg> {
-    let read = pairs.iter().map(|(key, value)| {
+    let parsed = pairs.iter().map(|(key, value)| {
         let arg = if value.is_null() && *inner == StoredArgType::Any {
             Arg::Literal(Value::Null)
         } else {
@@ -199,8 +199,8 @@ fn read_map(
         Some((key.name.clone(), arg))
     });
     // Read every field before giving up, so that all problems are reported.
-    let read: Vec<_> = read.collect();
-    read.into_iter().collect::<Option<_>>().map(Arg::Map)
+    let parsed: Vec<_> = parsed.collect();
+    parsed.into_iter().collect::<Option<_>>().map(Arg::Map)
 }
 
 /// Whether `word` is an absolute file path without `..`, so that no `PATH` search can select another program.
@@ -216,7 +216,7 @@ fn is_server_file_path(text: &str) -> bool {
     (text.starts_with('/') || is_relative) && !text.split('/').any(|part| part == "..")
 }
 
-pub(super) fn element_shape(ty: &StoredArgType) -> &StoredArgType {
+pub(super) fn element_type(ty: &StoredArgType) -> &StoredArgType {
     match ty {
         StoredArgType::List(inner) | StoredArgType::Map(inner) => inner,
         StoredArgType::Argv => &StoredArgType::Text,
@@ -267,7 +267,7 @@ fn accepts_type(ty: &StoredArgType, given: &Type) -> bool {
 }
 
 /// A description of the type, for error messages.
-fn describe_shape(ty: &StoredArgType) -> String {
+fn describe_type(ty: &StoredArgType) -> String {
     match ty {
         StoredArgType::Member => "the name of a member".into(),
         StoredArgType::Host => "the name of a host".into(),
@@ -289,22 +289,22 @@ fn describe_shape(ty: &StoredArgType) -> String {
 
 /// Checks one value against its type. Member, host and node names are checked only if a plan is given.
 fn check_value(ty: &StoredArgType, value: &Value, plan: Option<&Plan>) -> Result<(), String> {
-    let wrong = || format!("{} was expected here", describe_shape(ty));
+    let type_error = || format!("{} was expected here", describe_type(ty));
     match ty {
         StoredArgType::Any => Ok(()),
-        StoredArgType::Int => value.as_int().map(|_| ()).ok_or_else(wrong),
+        StoredArgType::Int => value.as_int().map(|_| ()).ok_or_else(type_error),
         StoredArgType::List(inner) => {
-            let items = value.as_list().ok_or_else(wrong)?;
+            let items = value.as_list().ok_or_else(type_error)?;
             items.iter().try_for_each(|item| check_value(inner, item, plan))
         }
         StoredArgType::Argv => {
-            let words = value.as_list().ok_or_else(wrong)?;
+            let words = value.as_list().ok_or_else(type_error)?;
             let program = words.first().and_then(Value::as_str);
-            program.filter(|program| is_absolute_program_path(program)).ok_or_else(wrong)?;
+            program.filter(|program| is_absolute_program_path(program)).ok_or_else(type_error)?;
             words.iter().try_for_each(|word| check_value(&StoredArgType::Text, word, plan))
         }
         StoredArgType::Map(inner) => {
-            let entries = value.as_map().ok_or_else(wrong)?;
+            let entries = value.as_map().ok_or_else(type_error)?;
             entries.values().try_for_each(|item| check_value(inner, item, plan))
         }
         StoredArgType::Member
@@ -315,13 +315,13 @@ fn check_value(ty: &StoredArgType, value: &Value, plan: Option<&Plan>) -> Result
         | StoredArgType::Word(_)
         | StoredArgType::Text
         | StoredArgType::Path
-        | StoredArgType::ServerFile => check_text(ty, value.as_str().ok_or_else(wrong)?, plan),
+        | StoredArgType::ServerFile => check_text(ty, value.as_str().ok_or_else(type_error)?, plan),
     }
 }
 
 fn check_text(ty: &StoredArgType, text: &str, plan: Option<&Plan>) -> Result<(), String> {
-    let wrong = || format!("{} was expected here, not {text:?}", describe_shape(ty));
-    let one_of = |known: bool| if known { Ok(()) } else { Err(wrong()) };
+    let type_error = || format!("{} was expected here, not {text:?}", describe_type(ty));
+    let ok_if = |is_allowed: bool| if is_allowed { Ok(()) } else { Err(type_error()) };
     match ty {
         StoredArgType::Member => match plan {
             Some(plan) if !plan.members.iter().any(|name| name.as_str() == text) => {
@@ -341,9 +341,9 @@ fn check_text(ty: &StoredArgType, text: &str, plan: Option<&Plan>) -> Result<(),
             }
             Some(_) | None => Ok(()),
         },
-        StoredArgType::Id if text.len() != 16 || EtcdId::parse(text).is_none() => Err(wrong()),
-        StoredArgType::Place => one_of(DATA_LOCATIONS.contains(&text)),
-        StoredArgType::Word(words) => one_of(words.iter().any(|word| word == text)),
+        StoredArgType::Id if text.len() != 16 || EtcdId::parse(text).is_none() => Err(type_error()),
+        StoredArgType::Place => ok_if(DATA_LOCATIONS.contains(&text)),
+        StoredArgType::Word(words) => ok_if(words.iter().any(|word| word == text)),
         StoredArgType::Path
             if !text.starts_with('/') || text.split('/').any(|part| part == "..") =>
         {
@@ -378,9 +378,9 @@ pub fn check_call(
     plan: &Plan,
 ) -> Result<(), String> {
     for (name, value) in args {
-        let wanted = traits.takes.get(name.as_str());
-        let wanted = wanted.ok_or_else(|| format!("{action} has no argument `{name}`"))?;
-        check_value(&wanted.shape, value, Some(plan))
+        let declared = traits.takes.get(name.as_str());
+        let declared = declared.ok_or_else(|| format!("{action} has no argument `{name}`"))?;
+        check_value(&declared.shape, value, Some(plan))
             .map_err(|why| format!("{action}: {name}: {why}"))?;
     }
     check_required_args(action, traits, |name| args.contains_key(name))

@@ -18,14 +18,14 @@ pub(crate) struct EscapingPolicy {
     /// The syntax of its URLs.
     url: Syntax,
     /// The parameters whose values are literals in the rule files, and so are as trustworthy as the playbook itself.
-    written: BTreeMap<String, Value>,
+    literal_params: BTreeMap<String, Value>,
 }
 
 impl EscapingPolicy {
     /// Creates the policy. `has_labels` is true if interpolated values may come from the labels of a user's own alert.
     /// A label is not meant to hold a path, so each value in a URL is then confined to one path segment.
-    pub(crate) fn new(has_labels: bool, written: BTreeMap<String, Value>) -> Self {
-        Self { url: if has_labels { Syntax::Url } else { Syntax::Argument }, written }
+    pub(crate) fn new(has_labels: bool, literal_params: BTreeMap<String, Value>) -> Self {
+        Self { url: if has_labels { Syntax::Url } else { Syntax::Argument }, literal_params }
     }
 
     /// Marks the arguments of every step for escaping, including those in loops, called playbooks, `undo` and
@@ -52,20 +52,20 @@ impl EscapingPolicy {
     }
 
     fn for_callee(&self, params: &[Param], with: &BTreeMap<String, Arg>) -> Self {
-        let passed_on = |arg: &Arg| {
+        let forwarded_literal = |arg: &Arg| {
             let expression = template_source(arg).strip_prefix("${")?.strip_suffix('}')?;
-            self.written.get(param_name(expression)?).cloned()
+            self.literal_params.get(param_name(expression)?).cloned()
         };
-        let written = params.iter().filter_map(|param| {
+        let literal_params = params.iter().filter_map(|param| {
             let value = match with.get(&param.name) {
                 Some(arg) => param
-                    .coerce_and_validate(literal_value(arg).or_else(|| passed_on(arg))?)
+                    .coerce_and_validate(literal_value(arg).or_else(|| forwarded_literal(arg))?)
                     .ok()?,
                 None => param.default.clone()?,
             };
             Some((param.name.clone(), value))
         });
-        Self { url: self.url, written: written.collect() }
+        Self { url: self.url, literal_params: literal_params.collect() }
     }
 
     /// Marks for escaping the arguments of an action, or the parameters given to a playbook.
@@ -93,7 +93,7 @@ impl EscapingPolicy {
             && matches!(template.ty(), Type::Str | Type::Word(_) | Type::Any)
         {
             let template = if syntax.trusts_literals() {
-                template.with_params(&self.written)
+                template.with_params(&self.literal_params)
             } else {
                 template.clone()
             };
@@ -118,18 +118,18 @@ fn template_source(arg: &Arg) -> &str {
 /// `url` is the escaping for words that are URLs.
 pub(super) fn argv_escape_syntaxes(words: &[&str], url: Syntax) -> Vec<Option<Syntax>> {
     let (mut has_shell, mut script_flag, mut is_script_next) = (false, None, false);
-    let (mut is_remote, mut has_options) = (false, true);
+    let (mut is_after_ssh, mut accepts_options) = (false, true);
     let mut syntaxes = Vec::new();
     for (index, word) in words.iter().enumerate() {
         let is_literal = !word.contains("${");
         // The value of a shell's `-o` option is not the script, as with `pipefail` in `bash -ceo pipefail SCRIPT`.
         let is_shell_option = has_shell && has_flag(words[index.saturating_sub(1)], 'o');
         syntaxes.push(if is_literal && (word.starts_with('-') || is_shell_option) {
-            has_options &= *word != "--";
+            accepts_options &= *word != "--";
             is_script_next |= (has_shell && (has_flag(word, 'c') || *word == "--command"))
                 || script_flag.is_some_and(|flag| has_flag(word, flag) && word.ends_with(flag));
             None
-        } else if is_script_next || is_remote || (has_shell && word.starts_with("--command=")) {
+        } else if is_script_next || is_after_ssh || (has_shell && word.starts_with("--command=")) {
             (has_shell, script_flag, is_script_next) = (false, None, false);
             Some(Syntax::Shell)
         } else if is_literal {
@@ -137,12 +137,12 @@ pub(super) fn argv_escape_syntaxes(words: &[&str], url: Syntax) -> Vec<Option<Sy
             has_shell |= SHELLS.contains(&name);
             script_flag = interpreter_script_flag(name).or(script_flag);
             // The remote shell parses all words of the command.
-            is_remote |= name == "ssh";
+            is_after_ssh |= name == "ssh";
             None
         } else if is_url(word) {
             Some(url)
         } else {
-            has_options.then_some(Syntax::Argument)
+            accepts_options.then_some(Syntax::Argument)
         });
     }
     syntaxes

@@ -78,6 +78,7 @@ pub struct Playbook {
     /// SHA-256 of [`Playbook::text`], hex.
     pub digest: String,
     /// A summary for checking the playbooks that call this one.
+    #[deprecated(note = "RENAME summary")]
     pub outline: CalleeSummary,
 }
 
@@ -116,6 +117,7 @@ impl Playbook {
 
     /// Whether the playbook only maintains etcd's database, and needs no parameters. It can run on a schedule too, but
     /// under the guards and the approval of a repair.
+    #[deprecated(note = "RENAME is_database_maintenance")]
     pub fn is_upkeep(&self) -> bool {
         changes_only_store(&self.steps)
             && self.destroys == DestructionLevel::Nothing
@@ -155,7 +157,7 @@ pub fn collect_action_calls(steps: &[Step]) -> Vec<&ActionCall> {
     all
 }
 
-/// Whether these steps take a backup, and change nothing in the cluster.
+/// Whether these steps report measurements, as a backup or a drill does, and change nothing in the cluster.
 pub(crate) fn only_backs_up(steps: &[Step]) -> bool {
     let calls = collect_action_calls(steps);
     calls.iter().any(|call| call.traits.measures)
@@ -187,20 +189,20 @@ pub struct CalleeSummary {
     pub output: Type,
     /// Whether the playbook has a point of no return.
     pub irreversible: bool,
-    /// Whether every run reaches an `approve` step.
-    pub asks: bool,
+    /// Whether the playbook, or one that it always calls, has an `approve` step without `when` and outside any loop.
+    pub has_unconditional_approval: bool,
     /// The `show` list of each `approve` step.
     pub approval_sections: Vec<Vec<ApprovalSection>>,
     /// Whether the playbook chooses a survivor.
-    pub chooses: bool,
+    pub chooses_survivor: bool,
     /// Whether the playbook records a loss.
     pub records_loss: bool,
     /// The maximum nesting depth of loops.
-    pub loops: usize,
+    pub loop_depth: usize,
     /// The maximum nesting depth of playbook calls.
-    pub calls: usize,
+    pub call_depth: usize,
     /// The total number of steps, including those of called playbooks.
-    pub steps: usize,
+    pub step_count: usize,
     /// The reason, if this playbook or one that it calls is unsafe to run.
     pub refusal: Option<String>,
 }
@@ -478,7 +480,7 @@ pub enum StepKind {
     Require {
         /// The check.
         check: Check,
-        /// The arguments `member`, `node` and `database`, where given.
+        /// The arguments `member`, `node`, `host` and `database`, where given.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         args: BTreeMap<String, Arg>,
     },

@@ -18,7 +18,7 @@ impl Playbook {
     pub fn needed_capabilities(&self, catalogue: &Catalogue) -> Vec<PlatformCapability> {
         let has_pod_steps = self.action_calls().into_iter().any(is_for_pods);
         let mut all = BTreeSet::new();
-        for (call, is_optional) in calls_on_every_platform(&self.steps, false) {
+        for (call, is_optional) in calls_on_every_platform(&self.steps, /* in_optional_step */ false) {
             let Some(spec) = catalogue.get(call.action.as_str()) else { continue };
             let controls_members = spec.capabilities.contains(&PlatformCapability::ControlMembers);
             if !is_optional || (controls_members && !has_pod_steps) {
@@ -33,13 +33,13 @@ impl Playbook {
 fn calls_on_every_platform(steps: &[Step], in_optional_step: bool) -> Vec<(&ActionCall, bool)> {
     let mut calls = Vec::new();
     for step in steps {
-        let list =
+        let loop_items =
             if let StepKind::Foreach { items, .. } = &step.kind { Some(items) } else { None };
-        if step.is_hook || step.when.iter().chain(list).any(tests_platform) {
+        if step.is_hook || step.when.iter().chain(loop_items).any(tests_platform) {
             continue;
         }
         // A loop with `on_error: continue` tolerates some failed items, but is useless if all fail.
-        let may_fail = step.on_error == OnError::Continue && list.is_none();
+        let may_fail = step.on_error == OnError::Continue && loop_items.is_none();
         let is_optional = in_optional_step || step.when.is_some() || may_fail;
         if let StepKind::Action(call) = &step.kind {
             calls.push((call, is_optional));

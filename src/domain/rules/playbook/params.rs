@@ -173,24 +173,24 @@ impl Param {
     ///
     /// Strings are parsed, because `--set bump=5` supplies one. Names are not checked against the inventory here.
     pub fn coerce_and_validate(&self, value: Value) -> Result<Value, String> {
-        let wrong = || format!("`{}` must be of type {}", self.name, self.ty.label());
+        let type_error = || format!("`{}` must be of type {}", self.name, self.ty.label());
         let value = match (self.ty, value) {
-            (ParamType::Int, Value::Str(text)) => Value::Int(text.parse().map_err(|_| wrong())?),
+            (ParamType::Int, Value::Str(text)) => Value::Int(text.parse().map_err(|_| type_error())?),
             (ParamType::Float, Value::Str(text)) => {
-                Value::Double(text.parse().map_err(|_| wrong())?)
+                Value::Double(text.parse().map_err(|_| type_error())?)
             }
             #[expect(clippy::cast_precision_loss, reason = "the parameter is declared as a float")]
-            (ParamType::Float, Value::Int(whole)) => Value::Double(whole as f64),
-            (ParamType::Bool, Value::Str(text)) => Value::Bool(text.parse().map_err(|_| wrong())?),
+            (ParamType::Float, Value::Int(integer)) => Value::Double(integer as f64),
+            (ParamType::Bool, Value::Str(text)) => Value::Bool(text.parse().map_err(|_| type_error())?),
             (ParamType::Duration, Value::Str(text)) => {
-                parse_duration_value(&text).ok_or_else(wrong)?
+                parse_duration_value(&text).ok_or_else(type_error)?
             }
             (ParamType::List | ParamType::Voters, Value::Str(text)) => {
                 Value::list(text.split(',').map(|item| Value::Str(item.trim().into())).collect())
             }
             (_, value) => value,
         };
-        let fits = match self.ty {
+        let has_declared_type = match self.ty {
             ParamType::Int => value.as_int().is_some(),
             ParamType::Float => matches!(value, Value::Double(number) if number.is_finite()),
             ParamType::Bool => value.as_bool().is_some(),
@@ -204,11 +204,11 @@ impl Param {
             | ParamType::Host
             | ParamType::Node => value.as_str().is_some(),
         };
-        if !fits {
-            return Err(wrong());
+        if !has_declared_type {
+            return Err(type_error());
         }
-        if let Some(whole) = value.as_int() {
-            self.check_bounds(whole, self.min, self.max)?;
+        if let Some(integer) = value.as_int() {
+            self.check_bounds(integer, self.min, self.max)?;
         }
         if let Value::Double(number) = value {
             self.check_bounds(number, self.float_min, self.float_max)?;

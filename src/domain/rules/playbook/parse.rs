@@ -63,19 +63,19 @@ const LINE_CHARS_MAX: usize = 200;
 /// A playbook may be returned even if errors were reported, and must then not be used. If it calls an unreadable
 /// playbook, the result is `None` without a further diagnostic.
 pub fn playbook(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     catalogue: &Catalogue,
     callees: &Callees,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Playbook> {
-    parse_with_hooks(head, document, catalogue, callees, &mut [], vocabulary::playbook_schema, sink)
+    parse_with_hooks(header, document, catalogue, callees, &mut [], vocabulary::playbook_schema, sink)
 }
 
 /// Like [`playbook`], and adds the steps of the hooks that apply to it. `variables` gives the variables of its
 /// expressions, from the type of its parameters.
 pub(crate) fn parse_with_hooks(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     catalogue: &Catalogue,
     callees: &Callees,
@@ -83,55 +83,55 @@ pub(crate) fn parse_with_hooks(
     variables: fn(Type) -> Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Playbook> {
-    let mut fields = MapReader::of(head.spec, sink)?;
+    let mut fields = MapReader::of(header.spec, sink)?;
     let destroys = fields.get("destroys");
     let is_helper = fields.get("helper").and_then(|node| boolean(node, sink)).unwrap_or(false);
-    let (declared, named) = (fields.get("params"), fields.get("let"));
+    let (params_node, let_node) = (fields.get("params"), fields.get("let"));
     let timeout = fields.get("timeout").and_then(|node| duration(node, &TIMEOUT_RANGE, sink));
     let steps = fields.require("steps", sink);
     let verify = fields.get("verify");
     fields.finish(sink);
 
     let destroys = destroys.map(|node| (read_destruction_level(node, sink), node.span.clone()));
-    let kind = destroys.as_ref().map_or(DestructionLevel::Nothing, |(kind, _)| *kind);
-    let params = declared.map_or_default(|node| params::parse_params(node, sink));
-    let params_type = params::params_record_type(declared, &params);
+    let level = destroys.as_ref().map_or(DestructionLevel::Nothing, |(level, _)| *level);
+    let params = params_node.map_or_default(|node| params::parse_params(node, sink));
+    let params_type = params::params_record_type(params_node, &params);
     let outer = VariableScope::new(variables(params_type));
     let mut scope = outer.clone();
-    if let Some(node) = named {
+    if let Some(node) = let_node {
         scope.read_definitions(node, &all_step_nodes(steps), sink);
     }
     let mut parser = StepParser {
         catalogue,
         callees,
         sink,
-        destroys: kind,
+        destroys: level,
         safety_facts: PlaybookSafetyFacts::default(),
         called: BTreeMap::new(),
         included: vec![document.to_owned()],
-        calls_unread: false,
+        calls_unreadable_playbook: false,
     };
-    let steps = steps.map(|node| parser.parse_top_level_steps(&head.name, node, &mut scope, hooks));
-    let StepParser { safety_facts: mut facts, called, included, calls_unread, .. } = parser;
+    let steps = steps.map(|node| parser.parse_top_level_steps(&header.name, node, &mut scope, hooks));
+    let StepParser { safety_facts: mut facts, called, included, calls_unreadable_playbook, .. } = parser;
     // Stop if there are no steps, because the remaining checks would only repeat that error.
     let mut steps = steps?;
     scope.report_waiting_definitions(sink);
     facts.check_safety_rules(destroys.as_ref(), &params, verify.is_some(), sink);
-    facts.check_fencing(&steps, &head.name_span, sink);
+    facts.check_fencing(&steps, &header.name_span, sink);
     let verify = verify.filter(|_| !facts.has_phase_error);
     let verify =
         verify.and_then(|node| read_verify(node, catalogue, scope.clone(), &mut steps, sink));
     let (verify, verify_message) = verify.unzip();
-    if calls_unread {
+    if calls_unreadable_playbook {
         return None;
     }
     let document = included.join("\n---\n");
     let parts = std::iter::once(document.as_str()).chain(called.values().map(|text| &**text));
     let text = parts.collect::<Vec<_>>().join("\n---\n");
     Some(Playbook {
-        name: PlaybookName::from(head.name.as_str()),
-        description: head.description.clone(),
-        destroys: kind,
+        name: PlaybookName::from(header.name.as_str()),
+        description: header.description.clone(),
+        destroys: level,
         is_helper,
         params,
         timeout: timeout.unwrap_or(DEFAULT_RUN_TIMEOUT),
@@ -144,14 +144,14 @@ pub(crate) fn parse_with_hooks(
             document: document.into(),
             called,
             output: Type::record_of(scope.outputs_missing_from(&outer)),
-            irreversible: !facts.irreversible.is_empty(),
-            asks: facts.approved,
+            irreversible: !facts.irreversible_spans.is_empty(),
+            has_unconditional_approval: facts.is_after_approval,
             approval_sections: facts.approval_sections.into_iter().map(|(_, show)| show).collect(),
-            chooses: facts.chose_survivor,
+            chooses_survivor: facts.chose_survivor,
             records_loss: facts.recorded_loss,
-            loops: facts.loops,
-            calls: facts.calls,
-            steps: facts.steps,
+            loop_depth: facts.loop_depth,
+            call_depth: facts.call_depth,
+            step_count: facts.step_count,
             refusal: facts.refusal,
         },
     })
@@ -232,13 +232,13 @@ struct StepParser<'s, 't> {
     /// The documents that the steps come from: the playbook's, then those of its phases and hooks.
     included: Vec<String>,
     /// Whether the playbook calls an unreadable one, whose error is reported in its own file.
-    calls_unread: bool,
+    calls_unreadable_playbook: bool,
 }
 
 /// The loops that enclose a list of steps.
 #[derive(Clone, Copy, Debug, Default)]
 struct EnclosingLoops {
-    loops: usize,
+    depth: usize,
     /// Whether any enclosing loop runs items in parallel.
     parallel: bool,
 }
@@ -249,11 +249,11 @@ impl StepParser<'_, '_> {
         &mut self,
         node: &Node,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Vec<Step> {
         let items = self.checked_step_nodes(node);
         let mut steps = Vec::with_capacity(items.len()); // Steps are large and long-lived.
-        steps.extend(items.iter().filter_map(|item| self.parse_step(item, scope, around)));
+        steps.extend(items.iter().filter_map(|item| self.parse_step(item, scope, enclosing)));
         steps
     }
 
@@ -264,24 +264,24 @@ impl StepParser<'_, '_> {
             let message = format!("a list of steps must have 1 to {STEPS_MAX} entries");
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
-        self.safety_facts.steps += items.len();
+        self.safety_facts.step_count += items.len();
         items
     }
 
     /// Records a point of no return, and rejects one inside a loop.
-    fn record_irreversible_step(&mut self, span: &Range<usize>, around: EnclosingLoops) {
-        if around.loops > 0 {
+    fn record_irreversible_step(&mut self, span: &Range<usize>, enclosing: EnclosingLoops) {
+        if enclosing.depth > 0 {
             let message =
                 "an irreversible step in a loop would be a point of no return for each item";
             let help = "move the step out of the loop: nothing is rolled back after the first item";
             self.sink.add_help(&codes::SECOND_IRREVERSIBLE, span, message, help);
         }
-        self.safety_facts.irreversible.push(span.clone());
+        self.safety_facts.irreversible_spans.push(span.clone());
     }
 
     /// Rejects an approval request inside a parallel loop.
-    fn check_approval_placement(&mut self, span: &Range<usize>, around: EnclosingLoops) {
-        if around.parallel {
+    fn check_approval_placement(&mut self, span: &Range<usize>, enclosing: EnclosingLoops) {
+        if enclosing.parallel {
             let message = "a parallel loop cannot request approval";
             let help = "request approval before the loop, or use `mode: serial`";
             self.sink.add_help(&codes::NOT_IN_PARALLEL, span, message, help);

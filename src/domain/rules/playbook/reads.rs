@@ -5,7 +5,7 @@ use crate::rules::expr::{Expr, Template};
 
 /// Whether these steps read a variable that every scope has, such as `alert`, where no step shadows it.
 pub(crate) fn steps_read(steps: &[Step], variable: &str) -> bool {
-    is_read_in_scope(steps, variable, false)
+    is_read_in_scope(steps, variable, /* is_shadowed_outside */ false)
 }
 
 fn is_read_in_scope(steps: &[Step], variable: &str, is_shadowed_outside: bool) -> bool {
@@ -30,6 +30,7 @@ pub(crate) fn defines(step: &Step, variable: &str) -> bool {
         || matches!(&step.kind, StepKind::Foreach { item, .. } if item == variable)
 }
 
+/// Whether the step's `register` key gives this name to its output.
 fn registers(step: &Step, variable: &str) -> bool {
     step.register.as_deref() == Some(variable)
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    arguments::element_shape,
+    arguments::element_type,
     model::{ActionCall, Arg, Step, StepKind},
     traits::StoredArgType,
 };
@@ -16,7 +16,7 @@ use crate::rules::expr::{
     template::variable_parts,
 };
 
-/// The variables of one scope that hold values from a reply.
+/// The variables of one scope that hold values from a reply: the JSON output of an HTTP request or a command.
 #[derive(Clone, Default)]
 pub(super) struct ReplyValues {
     loop_items: BTreeSet<String>,
@@ -24,7 +24,7 @@ pub(super) struct ReplyValues {
 }
 
 impl ReplyValues {
-    /// Marks the arguments of every step. They must already have the marks that apply to all values.
+    /// Marks the arguments of every step. `EscapingPolicy` must already have marked them.
     pub(super) fn mark_steps(&self, steps: &mut [Step]) {
         for step in steps {
             for entry in step.undo.iter_mut().chain(&mut step.finally) {
@@ -34,7 +34,7 @@ impl ReplyValues {
                 self.mark_action(call);
             } else if let StepKind::Foreach { items, item, steps, .. } = &mut step.kind {
                 let mut inner = self.clone();
-                inner.loop_items.extend(self.are_read_by(items.source()).then(|| item.clone()));
+                inner.loop_items.extend(self.is_used_in_expression(items.source()).then(|| item.clone()));
                 inner.mark_steps(steps);
             } else if let StepKind::Call { with, steps, .. } = &mut step.kind {
                 self.mark_params(with).mark_steps(steps);
@@ -56,31 +56,31 @@ impl ReplyValues {
         let mut callee = Self::default();
         for (name, arg) in with {
             self.mark_arg(name, &StoredArgType::Any, arg);
-            if matches!(&*arg, Arg::Template(template) if self.are_in(template)) {
+            if matches!(&*arg, Arg::Template(template) if self.is_used_in_template(template)) {
                 callee.params.insert(name.clone());
             }
         }
         callee
     }
 
-    fn mark_arg(&self, name: &str, shape: &StoredArgType, arg: &mut Arg) {
-        let (marked, template) = match &mut *arg {
+    fn mark_arg(&self, name: &str, arg_type: &StoredArgType, arg: &mut Arg) {
+        let (current_syntax, template) = match &mut *arg {
             Arg::Literal(_) => return,
-            Arg::List(items) => return self.mark_elements(shape, items.iter_mut()),
-            Arg::Map(fields) => return self.mark_elements(shape, fields.values_mut()),
+            Arg::List(items) => return self.mark_elements(arg_type, items.iter_mut()),
+            Arg::Map(fields) => return self.mark_elements(arg_type, fields.values_mut()),
             Arg::Template(template) => (None, template.clone()),
             Arg::Escaped(syntax, template) => (Some(*syntax), template.clone()),
         };
-        if self.are_in(&template)
-            && let Some(syntax) = self.stricter_syntax(name, shape, marked, &template)
+        if self.is_used_in_template(&template)
+            && let Some(syntax) = self.stricter_syntax(name, arg_type, current_syntax, &template)
         {
             *arg = Arg::Escaped(syntax, template);
         }
     }
 
-    fn mark_elements<'a>(&self, shape: &StoredArgType, args: impl Iterator<Item = &'a mut Arg>) {
+    fn mark_elements<'a>(&self, arg_type: &StoredArgType, args: impl Iterator<Item = &'a mut Arg>) {
         for arg in args {
-            self.mark_arg("", element_shape(shape), arg);
+            self.mark_arg("", element_type(arg_type), arg);
         }
     }
 
@@ -88,34 +88,34 @@ impl ReplyValues {
     fn stricter_syntax(
         &self,
         name: &str,
-        shape: &StoredArgType,
-        marked: Option<Syntax>,
+        arg_type: &StoredArgType,
+        current_syntax: Option<Syntax>,
         template: &Template,
     ) -> Option<Syntax> {
         let source = template.source();
-        let is_whole =
+        let is_single_expression =
             template.expressions().any(|expr| expr.source().len() + "${}".len() == source.len());
         if name == "url" {
-            let is_base = variable_parts(source)
+            let starts_with_reply_value = variable_parts(source)
                 .into_iter()
-                .any(|(before, span)| before.is_empty() && self.are_read_by(&source[span]));
-            Some(if is_base { Syntax::ReplyBaseUrl } else { Syntax::Url })
-        } else if marked.is_some() {
-            (marked == Some(Syntax::Argument)).then_some(Syntax::ReplyArgument)
-        } else if *shape != StoredArgType::Text {
+                .any(|(before, span)| before.is_empty() && self.is_used_in_expression(&source[span]));
+            Some(if starts_with_reply_value { Syntax::ReplyBaseUrl } else { Syntax::Url })
+        } else if current_syntax.is_some() {
+            (current_syntax == Some(Syntax::Argument)).then_some(Syntax::ReplyArgument)
+        } else if *arg_type != StoredArgType::Text {
             None
-        } else if name == "body" && !is_whole {
+        } else if name == "body" && !is_single_expression {
             Some(Syntax::ReplyBody)
         } else {
             Some(Syntax::Text)
         }
     }
 
-    fn are_in(&self, template: &Template) -> bool {
-        template.expressions().any(|expr| self.are_read_by(expr.source()))
+    fn is_used_in_template(&self, template: &Template) -> bool {
+        template.expressions().any(|expr| self.is_used_in_expression(expr.source()))
     }
 
-    fn are_read_by(&self, expression: &str) -> bool {
+    fn is_used_in_expression(&self, expression: &str) -> bool {
         reads_reply(expression)
             || dotted_names(expression).iter().any(|names| match names.as_slice() {
                 ["params", name, ..] => self.params.contains(*name),

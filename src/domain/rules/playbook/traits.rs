@@ -25,22 +25,27 @@ pub struct ActionTraits {
     pub changes: ChangeScope,
     /// Whether the action cannot be rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME has_no_rollback")]
     pub is_final: bool,
     /// How a resumed run handles an interrupted call.
     pub on_resume: OnResume,
     /// Whether the action takes its member out of service. Once the step starts, verdicts use the member's earlier
     /// readings, so that the run's own change does not count as a fault.
     #[serde(rename = "holds", default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME takes_member_out_of_service")]
     pub quiesces: bool,
     /// Whether the action starts its member. Once it completes, verdicts use the member's live readings again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME returns_member_to_service")]
     pub releases: bool,
     /// Whether a call with an unknown outcome may be repeated automatically. This does not apply during a rollback,
     /// which must not assume that the call had no effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME is_safe_to_repeat")]
     pub repeats: bool,
     /// Whether the action builds a new cluster, whose ID is the output's `cluster_id`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME builds_cluster")]
     pub builds: bool,
     /// Whether the action promotes the learner named by its `id` argument.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -54,39 +59,47 @@ pub struct ActionTraits {
     pub stateless: bool,
     /// Whether the output names the survivor that a repair starts from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME selects_survivor")]
     pub chooses: bool,
     /// Whether the action supplies a backup instead of a survivor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME supplies_backup")]
     pub replaces_survivor: bool,
     /// Whether the output contains measurements to record, such as a backup's size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME has_measurements")]
     pub measures: bool,
     /// What the action does with backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME data_size_field")]
     pub size_in: Option<String>,
     /// The output field whose text expressions can read as JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME json_field")]
     pub json_in: Option<String>,
-    /// Whether the action's failure never fails or parks a run.
+    /// Whether the action only affects notifications, so that its failure never fails or parks a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME only_affects_notifications")]
     pub is_incidental: bool,
     /// The declared arguments, by name.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
+    #[deprecated(note = "RENAME declared_args")]
     pub takes: SmallMap<String, StoredArgSpec>,
     /// The output fields that are times. JSON stores them as strings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[deprecated(note = "RENAME time_fields")]
     pub times: Vec<String>,
 }
 
 impl From<&ActionSpec> for ActionTraits {
     fn from(spec: &ActionSpec) -> Self {
-        let takes = spec.args.iter().map(|arg| {
-            let takes =
+        let declared = spec.args.iter().map(|arg| {
+            let declared =
                 StoredArgSpec { shape: StoredArgType::from(&arg.ty), required: arg.required };
-            (arg.name.to_owned(), takes)
+            (arg.name.to_owned(), declared)
         });
         Self {
             changes: spec.changes,
@@ -106,7 +119,7 @@ impl From<&ActionSpec> for ActionTraits {
             size_in: spec.size_in.map(str::to_owned),
             json_in: spec.json_in.map(str::to_owned),
             is_incidental: spec.is_incidental,
-            takes: takes.collect(),
+            takes: declared.collect(),
             times: time_field_names(&spec.output),
         }
     }
@@ -122,6 +135,7 @@ fn time_field_names(output: &Type) -> Vec<String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredArgSpec {
     /// The argument's type.
+    #[deprecated(note = "RENAME ty")]
     pub shape: StoredArgType,
     /// Whether the argument is required.
     pub required: bool,

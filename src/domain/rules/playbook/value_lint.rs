@@ -122,10 +122,10 @@ impl ValueLinter<'_, '_> {
             let ty = param.and_then(|param| ParamType::parse(param.get("type")?.as_str()?));
             let is_text = ty.is_none_or(|ty| ty == ParamType::String);
             let is_unrestricted = param.is_some_and(|param| param.get("pattern").is_none());
-            let may_refuse = syntax.is_none_or(|syntax| {
+            let is_unescaped_or_may_fail = syntax.is_none_or(|syntax| {
                 UNSAFE_SAMPLE_VALUES.iter().any(|value| syntax.escape(&before, value).is_err())
             });
-            if !is_text || !may_refuse || IDENTIFIER_EXPRESSIONS.contains(&expression) {
+            if !is_text || !is_unescaped_or_may_fail || IDENTIFIER_EXPRESSIONS.contains(&expression) {
                 continue;
             }
             let (message, help) = match syntax {

@@ -26,7 +26,7 @@ impl<'a> RungVariables<'a> {
     pub(crate) fn new(definitions: &'a [Definition], outer: &'a dyn Variables) -> Self {
         let mut variables = Self { outer, results: Vec::new(), failure: RefCell::new(None) };
         for Definition { name, expr } in definitions {
-            let result = variables.evaluate(|known| expr.eval(known));
+            let result = variables.evaluate(|earlier| expr.eval(earlier));
             variables.results.push((name, result));
         }
         variables

@@ -14,7 +14,7 @@ pub(in crate::rules) fn unsuitable_reason(playbook: &Playbook) -> Option<String>
 
 fn unsuitable_step(steps: &[Step]) -> Option<String> {
     steps.iter().find_map(|step| {
-        let fault = if let StepKind::Action(call) = &step.kind
+        let reason = if let StepKind::Action(call) = &step.kind
             && call.traits.changes != ChangeScope::Nothing
         {
             format!("makes changes with {}", call.action)
@@ -29,6 +29,6 @@ fn unsuitable_step(steps: &[Step]) -> Option<String> {
         } else {
             return unsuitable_step(nested_steps(step)?);
         };
-        Some(format!("its step `{}` {fault}", step.name))
+        Some(format!("its step `{}` {reason}", step.name))
     })
 }

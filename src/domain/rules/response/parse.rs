@@ -116,22 +116,22 @@ pub struct RungSpans {
 ///
 /// A response may be returned even if errors were reported, and must then not be used.
 pub fn response(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     sink: &mut DiagnosticSink<'_>,
 ) -> (Option<Response>, ResponseSpans) {
-    let mut places = ResponseSpans { name: head.name_span.clone(), ..ResponseSpans::default() };
-    let mut response = read_response_spec(head, document, sink, &mut places);
+    let mut spans = ResponseSpans { name: header.name_span.clone(), ..ResponseSpans::default() };
+    let mut response = read_response_spec(header, document, sink, &mut spans);
     if let Some(response) = &mut response {
-        if let Some(node) = head.spec.get("watch") {
+        if let Some(node) = header.spec.get("watch") {
             watch::apply(node, response, sink);
         }
-        if let Some(node) = head.spec.get("impact") {
+        if let Some(node) = header.spec.get("impact") {
             apply_impact(node, response, sink);
         }
-        reject_custom_inhibits(response, &places, sink);
+        reject_custom_inhibits(response, &spans, sink);
     }
-    (response, places)
+    (response, spans)
 }
 
 pub(in crate::rules) fn apply_impact(
@@ -144,18 +144,18 @@ pub(in crate::rules) fn apply_impact(
     response.impact = impact.unwrap_or(response.impact);
 }
 
-/// Rejects `inhibits` in a response that has no probes of its own.
+/// Rejects `inhibits` in a response about `host` or `custom`, whose health quorate does not probe.
 fn reject_custom_inhibits(
     response: &Response,
-    places: &ResponseSpans,
+    spans: &ResponseSpans,
     sink: &mut DiagnosticSink<'_>,
 ) {
-    let is_own = response.about.uses_custom_evidence();
-    if let Some(place) = places.inhibits.first().filter(|_| is_own) {
+    let has_custom_evidence = response.about.uses_custom_evidence();
+    if let Some(span) = spans.inhibits.first().filter(|_| has_custom_evidence) {
         let message = "`inhibits` cannot be used with `about: host` or `about: custom`";
         sink.add_help(
             &codes::OUT_OF_RANGE,
-            place,
+            span,
             message,
             "use an inhibition rule in Alertmanager",
         );
@@ -163,12 +163,12 @@ fn reject_custom_inhibits(
 }
 
 fn read_response_spec(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Option<Response> {
-    let mut fields = MapReader::of(head.spec, sink)?;
+    let mut fields = MapReader::of(header.spec, sink)?;
     let about = fields
         .require("about", sink)
         .and_then(|node| {
@@ -185,38 +185,38 @@ fn read_response_spec(
     let queries = fields.get("queries");
     let (definitions, confirm) = (fields.get("let"), fields.require("confirm", sink));
     let silenced_by = fields.get("silenced_by");
-    let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
+    let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, spans));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
     let concurrency =
         fields.get("concurrency").and_then(|node| concurrency::CONCURRENCY.read(node, sink));
     let return_to_service =
-        fields.get("return_to_service").and_then(|node| parse_return(node, sink));
+        fields.get("return_to_service").and_then(|node| parse_return_to_service(node, sink));
     let ladder = fields.require("ladder", sink);
     let approval =
         fields.get("approval").and_then(|node| parse_approval(node, Approval::default(), sink));
     fields.finish(sink);
 
-    let names = || signals.keys().map(String::as_str);
-    let labels = || subject.iter().map(String::as_str);
-    let trigger = vocabulary::trigger_schema(names(), labels());
-    let mut schema = vocabulary::response_schema(names(), labels());
+    let signal_names = || signals.keys().map(String::as_str);
+    let subject_labels = || subject.iter().map(String::as_str);
+    let when_schema = vocabulary::trigger_schema(signal_names(), subject_labels());
+    let mut schema = vocabulary::response_schema(signal_names(), subject_labels());
     // Without a valid `about`, allow what any component allows, so that the mistake is reported only once.
     if about.is_none_or(|about| about == RepairComponent::Host) {
         schema = vocabulary::with_variables(schema, &["host"], &[]);
     }
     let queries = queries.map_or_default(|node| queries::read(node, &mut schema, sink));
-    let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);
-    let when = when.and_then(|node| compile_condition(node, &trigger, sink));
+    let has_custom_evidence = about.is_none_or(RepairComponent::uses_custom_evidence);
+    let when = when.and_then(|node| compile_condition(node, &when_schema, sink));
     let shared = SharedDefinitions::read(definitions, schema, sink);
     let confirm = confirm.and_then(|node| shared.read_condition(node, sink));
     let silenced_by = silenced_by.map(|node| shared.read_silenced_by(node, &signals, sink));
-    places.quarantine = quarantine.map(|(key, _)| key.span.clone());
+    spans.quarantine = quarantine.map(|(key, _)| key.span.clone());
     let quarantine = quarantine.and_then(|(_, node)| shared.read_quarantine(node, sink));
-    let ladder = ladder.map(|node| shared.read_ladder(node, is_own, sink, places));
+    let ladder = ladder.map(|node| shared.read_ladder(node, has_custom_evidence, sink, spans));
     Some(Response {
-        name: ResponseName::from(head.name.as_str()),
-        description: head.description.clone(),
+        name: ResponseName::from(header.name.as_str()),
+        description: header.description.clone(),
         about: about?,
         subject,
         signals,
@@ -258,7 +258,7 @@ fn read_subject(
 }
 
 /// Reads `return_to_service`, which is a duration or `never`.
-pub(in crate::rules) fn parse_return(
+pub(in crate::rules) fn parse_return_to_service(
     node: &Node,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Duration> {
@@ -350,21 +350,21 @@ pub(in crate::rules) fn parse_grace(
     if base.is_none() {
         require(node, "for", sink);
     }
-    let (length, gap) = (node.get("for"), node.get("max_gap"));
-    let r#for = if length.is_some() { r#for? } else { base?.r#for };
-    let usual_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
-    let max_gap = max_gap.unwrap_or(base.map_or(usual_gap, |base| base.max_gap).min(r#for));
+    let (for_node, max_gap_node) = (node.get("for"), node.get("max_gap"));
+    let r#for = if for_node.is_some() { r#for? } else { base?.r#for };
+    let default_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
+    let max_gap = max_gap.unwrap_or(base.map_or(default_gap, |base| base.max_gap).min(r#for));
     let samples = samples.unwrap_or_else(|| {
-        let usual = base.map_or(DEFAULT_SAMPLES, |base| base.samples);
-        let fitting = u32::try_from(2 * r#for.as_millis() / max_gap.as_millis() + 1);
-        fitting.ok().filter(|_| length.is_some()).map_or(usual, |fitting| fitting.min(usual))
+        let default_samples = base.map_or(DEFAULT_SAMPLES, |base| base.samples);
+        let samples_that_fit = u32::try_from(2 * r#for.as_millis() / max_gap.as_millis() + 1);
+        samples_that_fit.ok().filter(|_| for_node.is_some()).map_or(default_samples, |count| count.min(default_samples))
     });
-    if let Some(gap) = gap.filter(|_| max_gap > r#for) {
+    if let Some(max_gap_node) = max_gap_node.filter(|_| max_gap > r#for) {
         let message = format!(
             "`max_gap` is longer than `for`, so two probes would cover the whole grace period (`max_gap` is {})",
             crate::base::time::format_duration(max_gap)
         );
-        sink.add_help(&codes::OUT_OF_RANGE, &gap.span, message, "set `max_gap` to less than `for`");
+        sink.add_help(&codes::OUT_OF_RANGE, &max_gap_node.span, message, "set `max_gap` to less than `for`");
     }
     Some(Grace { r#for, samples, max_gap })
 }
@@ -372,12 +372,12 @@ pub(in crate::rules) fn parse_grace(
 fn parse_inhibits(
     node: &Node,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Vec<ResponseName> {
     let mut names = Vec::new();
     for item in list(node, sink).unwrap_or_default() {
         if let Some(name) = NamingConvention::Kebab.read(item, sink) {
-            places.inhibits.push(item.span.clone());
+            spans.inhibits.push(item.span.clone());
             names.push(ResponseName::from(name));
         }
     }
@@ -433,9 +433,9 @@ impl SharedDefinitions {
     ) -> Option<RecoveryQuarantine> {
         let QuarantineKeys { until, at_least, at_most } = QuarantineKeys::read(node, sink)?;
         let until = until.and_then(|node| compile_condition(node, &self.schema, sink));
-        let (at_most, written) = at_most.zip(node.get("at_most"))?;
+        let (at_most, at_most_node) = at_most.zip(node.get("at_most"))?;
         if at_most < at_least {
-            sink.add(&codes::OUT_OF_RANGE, &written.span, "`at_most` is shorter than `at_least`");
+            sink.add(&codes::OUT_OF_RANGE, &at_most_node.span, "`at_most` is shorter than `at_least`");
         }
         let mut until = until?;
         self.names.substitute([ExpressionMut::Expr(&mut until)], &self.schema, &node.span, sink);
@@ -445,14 +445,14 @@ impl SharedDefinitions {
     fn read_ladder(
         &self,
         node: &Node,
-        is_own_alert: bool,
+        has_custom_evidence: bool,
         sink: &mut DiagnosticSink<'_>,
-        places: &mut ResponseSpans,
+        spans: &mut ResponseSpans,
     ) -> Vec<Rung> {
-        let mut rungs = parse_rungs(node, &self.schema, sink, places);
+        let mut rungs = parse_rungs(node, &self.schema, sink, spans);
         for rung in &mut rungs {
             definitions::substitute_in_rung(rung, (&self.names, &self.schema), &node.span, sink);
-            EscapingPolicy::new(is_own_alert, BTreeMap::new()).mark_args(&mut rung.with);
+            EscapingPolicy::new(has_custom_evidence, BTreeMap::new()).mark_args(&mut rung.with);
         }
         rungs
     }
@@ -476,17 +476,17 @@ fn parse_rungs(
     node: &Node,
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Vec<Rung> {
     let items = list(node, sink).unwrap_or_default();
-    items.iter().filter_map(|item| parse_rung(item, schema, sink, places)).collect()
+    items.iter().filter_map(|item| parse_rung(item, schema, sink, spans)).collect()
 }
 
 fn parse_rung(
     node: &Node,
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Option<Rung> {
     let mut fields = MapReader::of(node, sink)?;
     let playbook = fields.require("playbook", sink);
@@ -494,12 +494,12 @@ fn parse_rung(
     let mut schema = schema.clone();
     let definitions = fields.get("let").map(|node| definitions::read(node, &mut schema, sink));
     let when = fields.get("when").map(|node| compile_condition(node, &schema, sink));
-    let (written, words) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
-    let mode = written.and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
+    let (mode_node, allowed_modes) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
+    let mode = mode_node.and_then(|node| read_keyword(node, &allowed_modes, sink)).and_then(Mode::parse);
     let is_optional = fields.get("optional").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let is_diagnostic =
         fields.get("diagnostic").and_then(|node| boolean(node, sink)).unwrap_or(false);
-    if let Some(node) = written.filter(|_| is_diagnostic) {
+    if let Some(node) = mode_node.filter(|_| is_diagnostic) {
         let message = "a diagnostic rung never requests approval, so it cannot set `mode`";
         sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, "remove `mode`");
     }
@@ -509,12 +509,12 @@ fn parse_rung(
     fields.finish(sink);
     let playbook = playbook?;
     let name = NamingConvention::Kebab.read(playbook, sink)?;
-    let mut place = RungSpans { playbook: playbook.span.clone(), ..RungSpans::default() };
-    place.mode = written.filter(|_| mode == Some(Mode::Auto)).map(|node| node.span.clone());
+    let mut rung_spans = RungSpans { playbook: playbook.span.clone(), ..RungSpans::default() };
+    rung_spans.mode = mode_node.filter(|_| mode == Some(Mode::Auto)).map(|node| node.span.clone());
     let mut params = BTreeMap::new();
     if let Some(mut fields) = with.and_then(|node| MapReader::of(node, sink)) {
         for (key, value) in fields.take_remaining() {
-            place.with.insert(key.name.clone(), value.span.clone());
+            rung_spans.with.insert(key.name.clone(), value.span.clone());
             params
                 .extend(parse_rung_param(value, &schema, sink).map(|arg| (key.name.clone(), arg)));
         }
@@ -523,7 +523,7 @@ fn parse_rung(
         Some(read) => Some(read?),
         None => None,
     };
-    places.rungs.push(place);
+    spans.rungs.push(rung_spans);
     let after = after.unwrap_or(Duration::ZERO);
     let definitions = definitions.unwrap_or_default();
     let playbook = PlaybookName::from(name);
@@ -531,6 +531,7 @@ fn parse_rung(
         playbook,
         after,
         when,
+        // A diagnostic never requests approval, whatever the cluster's mode.
         mode: if is_diagnostic { Some(Mode::Auto) } else { mode },
         mode_override: None,
         is_optional,

@@ -51,7 +51,7 @@ const INCIDENT_PHASES: [&str; 6] =
 
 pub(super) fn parse_expectations(
     node: &Node,
-    meant: (&ResponseName, &ScenarioCluster),
+    response_and_cluster: (&ResponseName, &ScenarioCluster),
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Vec<Expectation> {
@@ -65,26 +65,26 @@ pub(super) fn parse_expectations(
             "for example, add `{at: 5m, runs: 0}`",
         );
     }
-    items.iter().filter_map(|node| parse_expectation(node, meant, loaded, sink)).collect()
+    items.iter().filter_map(|node| parse_expectation(node, response_and_cluster, loaded, sink)).collect()
 }
 
 fn parse_expectation(
     node: &Node,
-    (meant, cluster): (&ResponseName, &ScenarioCluster),
+    (default_response, cluster): (&ResponseName, &ScenarioCluster),
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Expectation> {
-    let errors = sink.error_count();
+    let errors_before = sink.error_count();
     let mut fields = MapReader::of(node, sink)?;
     let window = parse_time_window(&mut fields, sink);
     let response = fields.get("response").and_then(|node| read_response_name(node, loaded, sink));
-    let about =
+    let node_name =
         fields.get("node").and_then(|node| read_known_name(node, "node", &cluster.nodes, sink));
     let facts = parse_facts(&mut fields, loaded, sink);
     let mut readings = fields.get("state").map_or_default(|node| parse_expected_state(node, sink));
     readings.extend(parse_expected_metric(&mut fields, sink));
     fields.finish(sink);
-    if facts.is_empty() && readings.is_empty() && sink.error_count() == errors {
+    if facts.is_empty() && readings.is_empty() && sink.error_count() == errors_before {
         let (message, help) = ("this expectation is empty", "add `decision`, `run` or `state`");
         sink.add_help(
             &codes::NOTHING_TO_PLAY,
@@ -121,8 +121,8 @@ fn parse_expectation(
         line: line_and_column(sink.text(), node.span.start).0,
         from,
         until,
-        response: response.unwrap_or_else(|| meant.clone()),
-        node: about.map(str::to_owned),
+        response: response.unwrap_or_else(|| default_response.clone()),
+        node: node_name.map(str::to_owned),
         facts,
         readings,
     })
@@ -191,12 +191,12 @@ fn parse_facts(
     for (key, fact) in by_step {
         facts.extend(fields.get(key).map_or_default(|node| parse_step_values(node, fact, sink)));
     }
-    let mut many = |key| {
+    let mut read_count = |key| {
         let got = fields.get(key).and_then(|node| count(node, &(0..=u32::MAX), sink));
         got.map(|count| count as usize)
     };
-    facts.extend(many("runs").map(ExpectedFact::Runs));
-    facts.extend(many("incidents").map(ExpectedFact::Incidents));
+    facts.extend(read_count("runs").map(ExpectedFact::Runs));
+    facts.extend(read_count("incidents").map(ExpectedFact::Incidents));
     facts
 }
 
@@ -211,7 +211,7 @@ fn parse_step_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<St
 
 type StepFact = fn(String, serde_json::Value) -> ExpectedFact;
 
-/// Reads `args`, a map from step names to some of their arguments.
+/// Reads `args` or `outputs`: a map from step names to some of their arguments or output fields.
 fn parse_step_values(
     node: &Node,
     fact: StepFact,

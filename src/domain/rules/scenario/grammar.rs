@@ -30,10 +30,10 @@ pub fn grammar() -> FileSchema {
 
 #[rustfmt::skip]
 pub(super) fn cluster_schema() -> ValueSchema {
-    let (usual, names) = (ScenarioCluster::named("c1"), || ValueSchema::non_empty_list(ValueSchema::name(NamingConvention::Kebab)));
+    let (defaults, names) = (ScenarioCluster::named("c1"), || ValueSchema::non_empty_list(ValueSchema::name(NamingConvention::Kebab)));
     ValueSchema::Keys(vec![
-        optional_key("name", ValueSchema::name(NamingConvention::Kebab), "The name of the cluster.").with_default(usual.name.as_str()),
-        optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").with_default(usual.mode.label()),
+        optional_key("name", ValueSchema::name(NamingConvention::Kebab), "The name of the cluster.").with_default(defaults.name.as_str()),
+        optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").with_default(defaults.mode.label()),
         optional_key("policy", entry::POLICY.schema(), "As in `quorate.yaml`."),
         optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "As in `quorate.yaml`."),
         optional_key("triggers", entry::TRIGGERS.schema(), "As in `quorate.yaml`.").with_default(["alerts"]),
@@ -94,7 +94,7 @@ pub(super) fn event_schema() -> ValueSchema {
     ];
     keys.extend(ReplySource::WORDS.map(|(name, source)| replies_key(name, source)));
     keys.push(alternative_key("object", ObjectKeys::schema(), "Creates or changes a Kubernetes object. Once there is one, no others exist."));
-    keys.extend(ScenarioCommand::WORDS.map(|(name, verb)| if verb.applies_to_run() {
+    keys.extend(ScenarioCommand::WORDS.map(|(name, command)| if command.applies_to_run() {
         alternative_key(name, ValueSchema::Either(vec![ValueSchema::Bool, ValueSchema::TEXT]), "Runs the subcommand of the same name on the \
             oldest run that waits for it. A node's name instead of `true` selects that node's run. The scenario fails if the request is refused.")
     } else {
@@ -126,7 +126,7 @@ fn replies_key(name: &'static str, source: ReplySource) -> KeySchema {
 
 #[rustfmt::skip]
 pub(super) fn expectation_schema() -> ValueSchema {
-    let (many, steps) = (|| ValueSchema::unsigned_int(0..=u32::MAX), || ValueSchema::non_empty_list(ValueSchema::TEXT));
+    let (count, steps) = (|| ValueSchema::unsigned_int(0..=u32::MAX), || ValueSchema::non_empty_list(ValueSchema::TEXT));
     let mut keys = vec![
         alternative_key("at", ValueSchema::Duration(SCENARIO_TIME_RANGE), "The expectation must hold at this time."),
         alternative_key("by", ValueSchema::Duration(SCENARIO_TIME_RANGE), "The expectation must hold at some point up to this time."),
@@ -141,8 +141,8 @@ pub(super) fn expectation_schema() -> ValueSchema {
             started, by the step's name or path. Maps may have further keys."),
         optional_key("outputs", ValueSchema::map(ValueSchema::map(ValueSchema::Anything)), "Outputs of steps of the last run, \
             like `args`."),
-        optional_key("runs", many(), "The total number of runs of the selected incidents."),
-        optional_key("incidents", many(), "The number of selected incidents."),
+        optional_key("runs", count(), "The total number of runs of the selected incidents."),
+        optional_key("incidents", count(), "The number of selected incidents."),
         optional_key("state", ValueSchema::map(ValueSchema::Anything), "Response expressions, each with its expected value or `unknown`."),
         optional_key("metric", ValueSchema::TEXT, "One of quorate's metric series, with all its labels. Requires `value`."),
         optional_key("value", ValueSchema::Number(METRIC_VALUE_RANGE), "The expected value of `metric`."),

@@ -94,7 +94,7 @@ pub struct ScenarioCluster {
 }
 
 impl ScenarioCluster {
-    /// Three members on hosts, with the defaults of an inventory entry.
+    /// Three members on hosts, with the defaults of an inventory entry, such as `mode: propose`.
     pub fn named(name: &str) -> Self {
         Self {
             name: name.into(),
@@ -131,6 +131,7 @@ pub struct Event {
     /// The event's line number in the file.
     pub line: usize,
     /// The kind of event and its details.
+    #[deprecated(note = "RENAME kind")]
     pub happens: ScenarioEventKind,
 }
 
@@ -141,7 +142,7 @@ pub enum ScenarioEventKind {
     State(Vec<SimulatedChange>),
     /// Alerts are delivered in one webhook request, each with these annotations.
     Alerts(Vec<Labels>, ScenarioAlertStatus, Option<Labels>),
-    /// An operator runs a command.
+    /// An operator runs a subcommand of `quorate`, such as `approve`.
     Order(ScenarioCommand),
     /// An operator attests that this member is permanently lost.
     Attest(String),
@@ -305,7 +306,7 @@ impl Series {
         let mut labels = BTreeMap::new();
         if !matchers.is_empty() {
             let matchers = Matchers::parse(matchers).ok().filter(Matchers::has_only_equalities)?;
-            labels.extend(matchers.equalities().map(|(name, is)| (name.to_owned(), is.to_owned())));
+            labels.extend(matchers.equalities().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
         Some(Self { name: name.to_owned(), labels })
     }
@@ -314,7 +315,7 @@ impl Series {
 impl std::fmt::Display for Series {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let labels: Vec<_> =
-            self.labels.iter().map(|(name, is)| format!("{name}={is:?}")).collect();
+            self.labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
         write!(f, "{}{{{}}}", self.name, labels.join(","))
     }
 }

@@ -48,8 +48,8 @@ pub(super) fn read_document_name<'n>(
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<&'n str> {
-    let unread = node.as_str().filter(|name| loaded.unreadable.may_contain(kind, name));
-    unread.or_else(|| read_known_name(node, kind.noun(), known, sink))
+    let unreadable_name = node.as_str().filter(|name| loaded.unreadable.may_contain(kind, name));
+    unreadable_name.or_else(|| read_known_name(node, kind.noun(), known, sink))
 }
 
 /// Reads a string that must be one of the `known` names.
@@ -72,12 +72,12 @@ pub(super) fn check_known_name(
     let known: Vec<&str> = known.iter().map(AsRef::as_ref).collect();
     let is_known = known.contains(&name);
     if !is_known {
-        let none = || {
+        let default_help = || {
             String::from(
                 "none is defined: pass its file too, or add it to the scenario's `cluster`",
             )
         };
-        let help = suggest(name, &known).unwrap_or_else(none);
+        let help = suggest(name, &known).unwrap_or_else(default_help);
         sink.add_help(&codes::NOT_IN_SCENARIO, span, format!("there is no {what} `{name}`"), help);
     }
     is_known

@@ -63,11 +63,11 @@ keys! {
 
 /// Parses a scenario's spec. A scenario may be returned even if errors were reported, and must then not be used.
 pub(in crate::rules) fn parse_scenario(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Scenario> {
-    let keys = ScenarioKeys::read(head.spec, sink)?;
+    let keys = ScenarioKeys::read(header.spec, sink)?;
     let response = keys.response.and_then(|node| read_response_name(node, loaded, sink));
     let cluster = keys.cluster.unwrap_or_else(|| ScenarioCluster::named("c1"));
     let events = keys.timeline.into_iter().flatten();
@@ -76,12 +76,12 @@ pub(in crate::rules) fn parse_scenario(
         .collect();
     timeline.sort_by_key(|event| event.at);
     // Continue without a valid response, so that all problems are reported at once.
-    let meant = response.clone().unwrap_or_else(|| "".into());
-    let expect = expect::parse_expectations(keys.expect?, (&meant, &cluster), loaded, sink);
+    let default_response = response.clone().unwrap_or_else(|| "".into());
+    let expect = expect::parse_expectations(keys.expect?, (&default_response, &cluster), loaded, sink);
     Some(Scenario {
-        name: head.name.clone(),
+        name: header.name.clone(),
         file: sink.file().to_owned(),
-        line: line_and_column(sink.text(), head.name_span.start).0,
+        line: line_and_column(sink.text(), header.name_span.start).0,
         response: response?,
         cluster,
         healthy_for: keys.healthy_for,

@@ -82,15 +82,15 @@ pub(super) fn read(
 ) -> Option<ScriptedReplies> {
     let mut fields = MapReader::of(node, sink)?;
     let containing = fields.get("containing").and_then(|node| text(node, sink));
-    let listed = fields.require("replies", sink);
+    let replies_node = fields.require("replies", sink);
     fields.finish(sink);
-    let listed = listed?;
-    let items = list(listed, sink)?;
+    let replies_node = replies_node?;
+    let items = list(replies_node, sink)?;
     if items.is_empty() {
         let help = format!("for example, write `[{{{}: ok}}]`", source.text_key());
         sink.add_help(
             &codes::OUT_OF_RANGE,
-            &listed.span,
+            &replies_node.span,
             "at least one reply was expected here",
             help,
         );
@@ -106,10 +106,10 @@ fn read_reply(
 ) -> Option<ScriptedReply> {
     let mut fields = MapReader::of(node, sink)?;
     let code = source.code_range().and_then(|range| {
-        let written = fields.get("code")?;
-        let code = count(written, &range, sink)?;
+        let code_node = fields.get("code")?;
+        let code = count(code_node, &range, sink)?;
         if source == ReplySource::Http && code < HTTP_STATUS_MIN {
-            sink.add(&codes::OUT_OF_RANGE, &written.span, format!("{code} is not an HTTP status"));
+            sink.add(&codes::OUT_OF_RANGE, &code_node.span, format!("{code} is not an HTTP status"));
         }
         u16::try_from(code).ok()
     });

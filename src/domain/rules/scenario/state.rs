@@ -144,7 +144,7 @@ pub enum SimulatedChange {
     Machine(String, SimulatedMachineState),
     /// Sets the state of the power controller of a member's or node's host.
     Controller(String, SimulatedControllerState),
-    /// Sets whether a node has a condition.
+    /// Sets whether a node (the first name) has a condition (the second).
     Condition(String, String, bool),
     /// Raises the `CORRUPT` alarm, and sets whether a member's data is corrupt.
     Corrupt(String, bool),
@@ -152,7 +152,7 @@ pub enum SimulatedChange {
     NearlyFull(QuotaFullCause),
     /// Sets whether a member's disk is slow.
     SlowDisk(String, bool),
-    /// Damages a member's WAL, so that etcd exits at every start.
+    /// Sets whether a member's WAL is damaged, so that etcd exits at every start.
     DamagedWal(String, bool),
     /// Sets whether a node has a pod that cannot end while the node is unreachable or broken.
     StatefulPod(String, bool),

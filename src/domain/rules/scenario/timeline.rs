@@ -67,44 +67,44 @@ pub(super) fn parse_event(
     catalogue: &Catalogue,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Event> {
-    let errors = sink.error_count();
+    let errors_before = sink.error_count();
     let mut fields = MapReader::of(node, sink)?;
     let at = fields.require("at", sink).and_then(|node| duration(node, &SCENARIO_TIME_RANGE, sink));
-    let mut all = Vec::new();
-    all.extend(fields.get("state").and_then(|node| parse_state_event(node, cluster, sink)));
-    all.extend(fields.get("alert").and_then(|node| parse_alert_event(node, cluster, sink)));
-    all.extend(fields.get("fail").and_then(|node| parse_fail_event(node, catalogue, sink)));
-    all.extend(fields.get("query").and_then(|node| query::read(node, sink)));
+    let mut events = Vec::new();
+    events.extend(fields.get("state").and_then(|node| parse_state_event(node, cluster, sink)));
+    events.extend(fields.get("alert").and_then(|node| parse_alert_event(node, cluster, sink)));
+    events.extend(fields.get("fail").and_then(|node| parse_fail_event(node, catalogue, sink)));
+    events.extend(fields.get("query").and_then(|node| query::read(node, sink)));
     for (key, source) in ReplySource::WORDS {
         let script = fields.get(key).and_then(|node| replies::read(node, source, sink));
-        all.extend(script.map(ScenarioEventKind::Replies));
+        events.extend(script.map(ScenarioEventKind::Replies));
     }
-    let defined = fields.get("object").and_then(|node| object::read(node, catalogue, sink));
-    all.extend(defined.map(ScenarioEventKind::Object));
-    let written = fields.get("write").and_then(|node| count(node, &(1..=REVISIONS_MAX), sink));
-    all.extend(written.map(|count| ScenarioEventKind::Write(count.into())));
+    let scripted_object = fields.get("object").and_then(|node| object::read(node, catalogue, sink));
+    events.extend(scripted_object.map(ScenarioEventKind::Object));
+    let revisions = fields.get("write").and_then(|node| count(node, &(1..=REVISIONS_MAX), sink));
+    events.extend(revisions.map(|count| ScenarioEventKind::Write(count.into())));
     let member = fields
         .get("attest")
         .and_then(|node| read_known_name(node, "member", &cluster.members, sink));
-    all.extend(member.map(|member| ScenarioEventKind::Attest(member.to_owned())));
-    let off = fields
+    events.extend(member.map(|member| ScenarioEventKind::Attest(member.to_owned())));
+    let attested_node = fields
         .get("attest_off")
         .and_then(|node| read_known_name(node, "node", &cluster.nodes, sink));
-    all.extend(off.map(|node| ScenarioEventKind::AttestOff(node.to_owned())));
-    for (key, verb) in ScenarioCommand::WORDS {
-        all.extend(fields.get(key).and_then(|node| parse_command_event(node, verb, cluster, sink)));
+    events.extend(attested_node.map(|node| ScenarioEventKind::AttestOff(node.to_owned())));
+    for (key, command) in ScenarioCommand::WORDS {
+        events.extend(fields.get(key).and_then(|node| parse_command_event(node, command, cluster, sink)));
     }
     for (key, happens) in [
         ("reset_breaker", ScenarioEventKind::ResetBreaker),
         ("restart", ScenarioEventKind::Restart),
     ] {
-        all.extend(
+        events.extend(
             fields.get(key).filter(|node| boolean(node, sink) == Some(true)).map(|_| happens),
         );
     }
     let help = format!("use one of {}", fields.requested_keys()[1..].join(", "));
     fields.finish(sink);
-    if all.len() > 1 || (all.is_empty() && sink.error_count() == errors) {
+    if events.len() > 1 || (events.is_empty() && sink.error_count() == errors_before) {
         let message = "a timeline entry must have exactly one event";
         sink.add_help(
             &codes::NOTHING_TO_PLAY,
@@ -116,22 +116,22 @@ pub(super) fn parse_event(
     Some(Event {
         at: at?,
         line: line_and_column(sink.text(), node.span.start).0,
-        happens: all.pop()?,
+        happens: events.pop()?,
     })
 }
 
 /// Reads the value of a command: `true`, or the node whose run is meant.
 fn parse_command_event(
     node: &Node,
-    verb: ScenarioCommand,
+    command: ScenarioCommand,
     cluster: &ScenarioCluster,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<ScenarioEventKind> {
-    if verb.applies_to_run() && node.as_str().is_some() {
+    if command.applies_to_run() && node.as_str().is_some() {
         let name = read_known_name(node, "node", &cluster.nodes, sink)?;
-        return Some(ScenarioEventKind::OrderForNode(verb, name.to_owned()));
+        return Some(ScenarioEventKind::OrderForNode(command, name.to_owned()));
     }
-    boolean(node, sink)?.then_some(ScenarioEventKind::Order(verb))
+    boolean(node, sink)?.then_some(ScenarioEventKind::Order(command))
 }
 
 fn parse_state_event(
@@ -155,20 +155,20 @@ fn parse_state_event(
     for (name, node) in
         read_component_map(fields.get("etcd.corrupt"), "member", &cluster.members, sink)
     {
-        changes.extend(boolean(node, sink).map(|is| SimulatedChange::Corrupt(name, is)));
+        changes.extend(boolean(node, sink).map(|is_set| SimulatedChange::Corrupt(name, is_set)));
     }
-    let nearly = fields.get("etcd.nearly_full");
-    let nearly = nearly.and_then(|node| FULL_WORDS.read(node, sink));
-    changes.extend(nearly.map(SimulatedChange::NearlyFull));
+    let nearly_full = fields.get("etcd.nearly_full");
+    let nearly_full = nearly_full.and_then(|node| FULL_WORDS.read(node, sink));
+    changes.extend(nearly_full.map(SimulatedChange::NearlyFull));
     for (name, node) in
         read_component_map(fields.get("etcd.slow_disks"), "member", &cluster.members, sink)
     {
-        changes.extend(boolean(node, sink).map(|is| SimulatedChange::SlowDisk(name, is)));
+        changes.extend(boolean(node, sink).map(|is_set| SimulatedChange::SlowDisk(name, is_set)));
     }
     for (name, node) in
         read_component_map(fields.get("etcd.damaged"), "member", &cluster.members, sink)
     {
-        changes.extend(boolean(node, sink).map(|is| SimulatedChange::DamagedWal(name, is)));
+        changes.extend(boolean(node, sink).map(|is_set| SimulatedChange::DamagedWal(name, is_set)));
     }
     let tools = fields.get("etcd.tools").and_then(|node| text(node, sink));
     changes.extend(tools.map(|version| SimulatedChange::Tools(version.to_owned())));
@@ -242,8 +242,8 @@ fn parse_certificate_changes(
         let state = CERTIFICATE_WORDS.read(node, sink);
         changes.extend(state.map(|state| SimulatedChange::Certificates(name, state)));
     }
-    let own = fields.get("own_certificate_expired").and_then(|node| boolean(node, sink));
-    changes.extend(own.map(SimulatedChange::OwnCertificateExpired));
+    let is_own_expired = fields.get("own_certificate_expired").and_then(|node| boolean(node, sink));
+    changes.extend(is_own_expired.map(SimulatedChange::OwnCertificateExpired));
     changes
 }
 
@@ -263,9 +263,9 @@ fn read_component_map<'n>(
 }
 
 fn parse_member_state(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<SimulatedMemberState> {
-    let lacks = node.as_str().and_then(|word| word.strip_prefix("laggard(")?.strip_suffix(')'));
-    match lacks.and_then(|lacks| lacks.parse::<u32>().ok()).filter(|lacks| *lacks < REVISIONS_MAX) {
-        Some(lacks) => Some(SimulatedMemberState::Laggard(lacks.into())),
+    let lag = node.as_str().and_then(|word| word.strip_prefix("laggard(")?.strip_suffix(')'));
+    match lag.and_then(|lag| lag.parse::<u32>().ok()).filter(|lag| *lag < REVISIONS_MAX) {
+        Some(lag) => Some(SimulatedMemberState::Laggard(lag.into())),
         None => MEMBER_WORDS.read(node, sink),
     }
 }

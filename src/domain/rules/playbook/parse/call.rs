@@ -41,6 +41,7 @@ const VERIFY_POLL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub struct Callees {
     /// The playbooks that have been parsed successfully.
+    #[deprecated(note = "RENAME parsed")]
     pub read: BTreeMap<PlaybookName, Arc<Playbook>>,
     /// The call cycle of each playbook that is part of one.
     pub cycles: BTreeMap<PlaybookName, Vec<PlaybookName>>,
@@ -71,23 +72,23 @@ keys! {
 }
 
 impl StepParser<'_, '_> {
-    /// Parses a `call` step, and returns it with its output type. `always` is true if the step has no `when`.
+    /// Parses a `call` step, and returns it with its output type. `is_unconditional` is true if the step has no `when`.
     pub(super) fn parse_call(
         &mut self,
         node: &Node,
         scope: &VariableScope,
-        (around, always): (EnclosingLoops, bool),
+        (enclosing, is_unconditional): (EnclosingLoops, bool),
         on_error: OnError,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
         let Some(CallKeys { playbook, with }) = CallKeys::read(node, self.sink) else {
             return (None, None);
         };
-        let Some(at) = playbook else { return (None, None) };
-        let Some(name) = NamingConvention::Kebab.read(at, self.sink) else { return (None, None) };
-        let Some(callee) = self.resolve_callee(name, &at.span) else { return (None, None) };
-        let with = self.parse_call_params(with, &callee, &at.span, scope);
-        self.check_call_safety(&callee, &at.span, around, on_error);
-        self.safety_facts.approved |= always && callee.outline.asks;
+        let Some(name_node) = playbook else { return (None, None) };
+        let Some(name) = NamingConvention::Kebab.read(name_node, self.sink) else { return (None, None) };
+        let Some(callee) = self.resolve_callee(name, &name_node.span) else { return (None, None) };
+        let with = self.parse_call_params(with, &callee, &name_node.span, scope);
+        self.check_call_safety(&callee, &name_node.span, enclosing, on_error);
+        self.safety_facts.is_after_approval |= is_unconditional && callee.outline.has_unconditional_approval;
         let kind = with.map(|with| StepKind::Call {
             playbook: callee.name.clone(),
             with,
@@ -102,15 +103,15 @@ impl StepParser<'_, '_> {
             return Some(callee.clone());
         }
         let known: Vec<&str> = self.callees.names.iter().map(String::as_str).collect();
-        if let Some(circle) = self.callees.cycles.get(name) {
-            let names: Vec<_> = circle.iter().map(PlaybookName::as_str).collect();
+        if let Some(cycle) = self.callees.cycles.get(name) {
+            let names: Vec<_> = cycle.iter().map(PlaybookName::as_str).collect();
             let message = format!("`{name}` is in a call cycle: {}", names.join(" calls "));
             self.sink.add(&codes::CALL_CIRCLE, span, message);
         } else if self.callees.unreadable.has(DocumentKind::Playbook, name)
             || !known.contains(&name)
                 && self.callees.unreadable.may_contain(DocumentKind::Playbook, name)
         {
-            self.calls_unread = true;
+            self.calls_unreadable_playbook = true;
         } else if known.contains(&name) {
             let message = format!("the called playbook `{name}` has errors");
             self.sink.add(&codes::UNKNOWN_PLAYBOOK, span, message);
@@ -129,26 +130,26 @@ impl StepParser<'_, '_> {
         span: &Range<usize>,
         scope: &VariableScope,
     ) -> Option<BTreeMap<String, Arg>> {
-        let before = self.sink.count();
+        let diagnostics_before = self.sink.count();
         let mut given = BTreeMap::new();
-        let mut named = Vec::new();
+        let mut given_names = Vec::new();
         if let Some(mut fields) = node.and_then(|node| MapReader::of(node, self.sink)) {
             for (key, value) in fields.take_remaining() {
-                named.push(key.name.as_str());
+                given_names.push(key.name.as_str());
                 let Some(arg) = self.parse_param_value(value, scope) else { continue };
-                let fits = check_callee_param(callee, &key.name, &arg);
-                if let Err((message, help)) = fits {
+                let checked = check_callee_param(callee, &key.name, &arg);
+                if let Err((message, help)) = checked {
                     self.sink.push(&codes::BAD_WITH, &value.span, message, help);
                 }
                 given.insert(key.name.clone(), arg);
             }
         }
-        for param in missing_params(&callee.params, |name| named.contains(&name)) {
+        for param in missing_params(&callee.params, |name| given_names.contains(&name)) {
             let message = format!("{} needs the parameter `{}`", callee.name, param.name);
             let help = format!("add `with: {{{}: …}}`", param.name);
             self.sink.add_help(&codes::BAD_WITH, span, message, help);
         }
-        (self.sink.count() == before).then_some(given)
+        (self.sink.count() == diagnostics_before).then_some(given)
     }
 
     pub(super) fn parse_param_value(&mut self, node: &Node, scope: &VariableScope) -> Option<Arg> {
@@ -176,10 +177,10 @@ impl StepParser<'_, '_> {
         &mut self,
         callee: &Playbook,
         span: &Range<usize>,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
         on_error: OnError,
     ) {
-        let outline = &callee.outline;
+        let summary = &callee.outline;
         if callee.destroys > self.destroys {
             let message = format!(
                 "{} declares `destroys: {}`, but its caller does not",
@@ -195,49 +196,49 @@ impl StepParser<'_, '_> {
                 self.sink,
             );
         }
-        if let Some(why) = &outline.refusal {
+        if let Some(why) = &summary.refusal {
             self.safety_facts.refusal.get_or_insert_with(|| format!("in {}, {why}", callee.name));
         }
-        if outline.irreversible {
-            self.record_irreversible_step(span, around);
+        if summary.irreversible {
+            self.record_irreversible_step(span, enclosing);
             if on_error == OnError::Continue {
                 let message = "a call to an irreversible playbook cannot have `on_error: continue`";
                 self.sink.add(&codes::IRREVERSIBLE_CONTINUE, span, message);
             }
         }
-        if outline.asks {
-            self.check_approval_placement(span, around);
+        if summary.has_unconditional_approval {
+            self.check_approval_placement(span, enclosing);
         }
-        self.check_call_limits(outline, span, around);
-        self.safety_facts.chose_survivor |= outline.chooses;
-        self.safety_facts.recorded_loss |= outline.records_loss;
+        self.check_call_limits(summary, span, enclosing);
+        self.safety_facts.chose_survivor |= summary.chooses_survivor;
+        self.safety_facts.recorded_loss |= summary.records_loss;
         self.safety_facts
             .approval_sections
-            .extend(outline.approval_sections.iter().map(|show| (span.clone(), show.clone())));
-        let own = (callee.name.clone(), outline.document.clone());
-        self.called.extend(outline.called.clone().into_iter().chain([own]));
+            .extend(summary.approval_sections.iter().map(|show| (span.clone(), show.clone())));
+        let callee_document = (callee.name.clone(), summary.document.clone());
+        self.called.extend(summary.called.clone().into_iter().chain([callee_document]));
     }
 
     fn check_call_limits(
         &mut self,
-        outline: &CalleeSummary,
+        summary: &CalleeSummary,
         span: &Range<usize>,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) {
         let safety_facts = &mut self.safety_facts;
-        safety_facts.loops = safety_facts.loops.max(around.loops + outline.loops);
-        safety_facts.calls = safety_facts.calls.max(outline.calls + 1);
-        safety_facts.steps += outline.steps;
+        safety_facts.loop_depth = safety_facts.loop_depth.max(enclosing.depth + summary.loop_depth);
+        safety_facts.call_depth = safety_facts.call_depth.max(summary.call_depth + 1);
+        safety_facts.step_count += summary.step_count;
         let (loops, calls, steps) =
-            (around.loops + outline.loops, safety_facts.calls, safety_facts.steps);
-        for (count, most, what) in [
+            (enclosing.depth + summary.loop_depth, safety_facts.call_depth, safety_facts.step_count);
+        for (count, limit, what) in [
             (loops, LOOP_DEPTH_MAX, "nested loops"),
             (calls, CALL_DEPTH_MAX, "nested calls"),
             (steps, STEPS_TOTAL_MAX, "steps"),
         ] {
-            if count > most {
+            if count > limit {
                 let message =
-                    format!("more than {most} {what}, including those of called playbooks");
+                    format!("more than {limit} {what}, including those of called playbooks");
                 self.sink.add(&codes::OUT_OF_RANGE, span, message);
             }
         }
@@ -263,9 +264,9 @@ pub fn check_callee_param(
 /// The required parameters that are not given.
 pub fn missing_params(
     params: &[Param],
-    given: impl Fn(&str) -> bool,
+    is_given: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = &Param> {
-    params.iter().filter(move |param| param.required && !given(&param.name))
+    params.iter().filter(move |param| param.required && !is_given(&param.name))
 }
 
 /// The called playbook's steps, followed by a step that waits for its `verify`.

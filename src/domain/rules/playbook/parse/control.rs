@@ -103,56 +103,56 @@ impl StepParser<'_, '_> {
         name: &str,
         node: &Node,
         scope: &VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
-        let ended = [
+        let failure_fields = [
             ("failed", Type::list(Type::Str)),
             ("why", Type::map(Type::Str)),
             ("kind", Type::map(Type::Str)),
         ];
         let Some(keys) = ForeachKeys::read(node, self.sink) else {
-            return (None, Some(ControlStepTypes::new(Type::Any, ended)));
+            return (None, Some(ControlStepTypes::new(Type::Any, failure_fields)));
         };
         let ForeachKeys { r#in: items, r#as: item, r#do: body, until, mode } = keys;
         let at_once = mode as usize;
-        let around =
-            EnclosingLoops { loops: around.loops + 1, parallel: around.parallel || at_once > 1 };
-        self.safety_facts.loops = self.safety_facts.loops.max(around.loops);
-        if around.loops > LOOP_DEPTH_MAX {
+        let enclosing =
+            EnclosingLoops { depth: enclosing.depth + 1, parallel: enclosing.parallel || at_once > 1 };
+        self.safety_facts.loop_depth = self.safety_facts.loop_depth.max(enclosing.depth);
+        if enclosing.depth > LOOP_DEPTH_MAX {
             let message = format!("more than {LOOP_DEPTH_MAX} nested loops");
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
 
         let items = items.and_then(|node| self.compile_name_list(node, scope));
-        let mut inner = scope.clone();
+        let mut body_scope = scope.clone();
         let variable = item.and_then(|node| text(node, self.sink));
         if let (Some(variable), Some(node)) = (variable, item) {
-            inner.declare_variable(variable, &node.span, Type::Str, self.sink);
+            body_scope.declare_variable(variable, &node.span, Type::Str, self.sink);
         }
         // A loop's body can read which of the loop's items have finished. Their outputs get the type `Any`, because the
         // real type is known only after the body is parsed.
-        let so_far = [("output", Type::map(Type::Any))].into_iter().chain(ended.clone());
-        inner
-            .declare_step_output(name, Type::record_of(so_far.map(|(name, ty)| (name.into(), ty))));
-        inner.resolve_definitions(self.sink);
-        let asked = self.safety_facts.approved;
-        let body = body.map(|node| self.parse_steps(node, &mut inner, around));
-        self.safety_facts.approved = asked; // The loop may have no items, so its approval cannot count.
+        let progress_fields = [("output", Type::map(Type::Any))].into_iter().chain(failure_fields.clone());
+        body_scope
+            .declare_step_output(name, Type::record_of(progress_fields.map(|(name, ty)| (name.into(), ty))));
+        body_scope.resolve_definitions(self.sink);
+        let was_after_approval = self.safety_facts.is_after_approval;
+        let body = body.map(|node| self.parse_steps(node, &mut body_scope, enclosing));
+        self.safety_facts.is_after_approval = was_after_approval; // The loop may have no items, so its approval cannot count.
         // The loop's output maps item to step name to output. Steps without an output are omitted.
         let item = if body.is_some() {
-            Type::record_of(inner.outputs_missing_from(scope))
+            Type::record_of(body_scope.outputs_missing_from(scope))
         } else {
             Type::Any
         };
         let output = Type::map(item);
-        self.safety_facts.has_gap |= body.is_none();
+        self.safety_facts.has_unparsed_step |= body.is_none();
         let until = until.map(|node| {
-            let mut seen = scope.clone();
-            let fields = [("output", output.clone())].into_iter().chain(ended.clone());
+            let mut until_scope = scope.clone();
+            let fields = [("output", output.clone())].into_iter().chain(failure_fields.clone());
             let fields = fields.map(|(name, ty)| (name.into(), ty));
-            seen.declare_step_output(name, Type::record_of(fields));
-            seen.resolve_definitions(self.sink);
-            compile_condition(node, &seen.schema(), self.sink)
+            until_scope.declare_step_output(name, Type::record_of(fields));
+            until_scope.resolve_definitions(self.sink);
+            compile_condition(node, &until_scope.schema(), self.sink)
         });
         let kind = (|| {
             Some(StepKind::Foreach {
@@ -166,13 +166,13 @@ impl StepParser<'_, '_> {
                 steps: body?,
             })
         })();
-        (kind, Some(ControlStepTypes::new(output, ended)))
+        (kind, Some(ControlStepTypes::new(output, failure_fields)))
     }
 
     /// Compiles an expression that must yield a list of names.
     fn compile_name_list(&mut self, node: &Node, scope: &VariableScope) -> Option<Expr> {
         let expr = compile_expression(node, &scope.schema(), self.sink)?;
-        let fits = match expr.ty() {
+        let is_name_list = match expr.ty() {
             Type::Any => true,
             Type::List(item) => matches!(**item, Type::Any | Type::Str | Type::Word(_)),
             Type::Map(_)
@@ -186,7 +186,7 @@ impl StepParser<'_, '_> {
             | Type::Time
             | Type::Record(_) => false,
         };
-        if !fits {
+        if !is_name_list {
             let message = format!("a list of names was expected here, not {}", expr.ty());
             self.sink.add(&codes::BAD_EXPRESSION, &node.span, message);
         }
@@ -197,11 +197,11 @@ impl StepParser<'_, '_> {
         let WaitKeys { until, r#for, timeout, poll, message } = WaitKeys::read(node, self.sink)?;
         let message = message.and_then(|node| compile_template(node, scope, self.sink));
         let until = until.and_then(|node| compile_condition(node, &scope.schema(), self.sink));
-        let (timeout, place) = timeout.zip(node.get("timeout"))?;
+        let (timeout, timeout_node) = timeout.zip(node.get("timeout"))?;
         if timeout < r#for + poll {
             let message = "the wait times out before the condition can hold for long enough";
             let help = "make `timeout` longer than `for` and `poll` together";
-            self.sink.add_help(&codes::OUT_OF_RANGE, &place.span, message, help);
+            self.sink.add_help(&codes::OUT_OF_RANGE, &timeout_node.span, message, help);
         }
         Some(StepKind::Wait { until: until?, r#for, timeout, poll, message })
     }
@@ -271,22 +271,22 @@ impl StepParser<'_, '_> {
         field: &str,
         scope: &VariableScope,
     ) -> Option<Template> {
-        let read = compile_template(node, scope, self.sink)?;
-        if read.ty().field(field).is_none() {
+        let template = compile_template(node, scope, self.sink)?;
+        if template.ty().field(field).is_none() {
             let message = format!("a step's output with `{field}` was expected here");
             let help = "use the output of etcd.choose_survivor for `survivor`, and of etcd.restore for `rebuilt`";
             self.sink.add_help(&codes::BAD_EXPRESSION, &node.span, message, help);
         }
-        Some(read)
+        Some(template)
     }
 
     pub(super) fn parse_approve(
         &mut self,
         node: &Node,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<StepKind> {
         let show = ApproveKeys::read(node, self.sink)?.show?;
-        self.check_approval_placement(&node.span, around);
+        self.check_approval_placement(&node.span, enclosing);
         self.safety_facts.approval_sections.push((node.span.clone(), show.clone()));
         Some(StepKind::Approve(show))
     }

@@ -62,14 +62,14 @@ pub(in crate::rules) fn step_schema_parts(
     let actions = || {
         catalogue
             .values()
-            .map(|row| alternative_key(row.name, ValueSchema::Part(row.name), row.help))
+            .map(|action| alternative_key(action.name, ValueSchema::Part(action.name), action.help))
     };
     let step = StepKeys::describe().into_iter().chain(actions()).chain(control_step_keys());
-    let entry = CleanupKeys::describe().into_iter().chain(actions());
-    let own =
-        [("step", step.collect()), ("entry", entry.collect()), ("retry", RetryKeys::describe())];
-    let own = own.into_iter().map(|(name, keys)| (name, ValueSchema::Keys(keys)));
-    own.chain(catalogue.values().map(|row| (row.name, arguments_schema(row)))).collect()
+    let cleanup_entry = CleanupKeys::describe().into_iter().chain(actions());
+    let fixed_parts =
+        [("step", step.collect()), ("entry", cleanup_entry.collect()), ("retry", RetryKeys::describe())];
+    let fixed_parts = fixed_parts.into_iter().map(|(name, keys)| (name, ValueSchema::Keys(keys)));
+    fixed_parts.chain(catalogue.values().map(|action| (action.name, arguments_schema(action)))).collect()
 }
 
 pub(in crate::rules) fn step_list_schema() -> ValueSchema {
@@ -114,18 +114,18 @@ fn control_step_keys() -> Vec<KeySchema> {
     ]
 }
 
-fn arguments_schema(row: &ActionSpec) -> ValueSchema {
-    let each = row.args.iter().map(|arg| {
+fn arguments_schema(action: &ActionSpec) -> ValueSchema {
+    let arg_keys = action.args.iter().map(|arg| {
         let make = if arg.required { required_key } else { optional_key };
         make(arg.name, arg_type_schema(&arg.ty), arg.help)
     });
-    let keys = ValueSchema::Keys(each.collect());
-    let needs_some = row.args.iter().any(|arg| arg.required);
-    if needs_some { keys } else { ValueSchema::Either(vec![keys, ValueSchema::Nothing]) }
+    let keys = ValueSchema::Keys(arg_keys.collect());
+    let has_required_arg = action.args.iter().any(|arg| arg.required);
+    if has_required_arg { keys } else { ValueSchema::Either(vec![keys, ValueSchema::Nothing]) }
 }
 
 fn arg_type_schema(ty: &ArgType) -> ValueSchema {
-    let written = match ty {
+    let literal = match ty {
         ArgType::Any => return ValueSchema::Anything,
         ArgType::Argv => return ValueSchema::non_empty_list(ValueSchema::TEMPLATE),
         ArgType::Member | ArgType::Host | ArgType::Node | ArgType::Text => {
@@ -140,5 +140,5 @@ fn arg_type_schema(ty: &ArgType) -> ValueSchema {
         ArgType::List(item) => ValueSchema::list(arg_type_schema(item)),
         ArgType::Map(value) => ValueSchema::map(arg_type_schema(value)),
     };
-    ValueSchema::Either(vec![written, PLACEHOLDER_SCHEMA])
+    ValueSchema::Either(vec![literal, PLACEHOLDER_SCHEMA])
 }

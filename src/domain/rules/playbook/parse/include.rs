@@ -26,12 +26,12 @@ impl StepParser<'_, '_> {
         scope: &mut VariableScope,
         hooks: &mut [Hook<'_>],
     ) -> Vec<Step> {
-        let written = self.checked_step_nodes(list);
+        let items = self.checked_step_nodes(list);
         let mut steps = Vec::new();
-        for (index, item) in written.iter().enumerate() {
+        for (index, item) in items.iter().enumerate() {
             for position in [HookPosition::Before, HookPosition::After] {
                 if position == HookPosition::After && item.get("use").is_some() {
-                    steps.extend(self.include_phase(item, written.split_at(index), scope));
+                    steps.extend(self.include_phase(item, items.split_at(index), scope));
                 } else if position == HookPosition::After {
                     steps.extend(self.parse_step(item, scope, EnclosingLoops::default()));
                 }
@@ -51,17 +51,17 @@ impl StepParser<'_, '_> {
     fn include_phase(
         &mut self,
         item: &Node,
-        around: (&[Node], &[Node]),
+        earlier_and_later: (&[Node], &[Node]),
         scope: &mut VariableScope,
     ) -> Vec<Step> {
         let Some((phase, span)) = self.find_phase(item) else {
-            self.safety_facts.has_gap = true;
+            self.safety_facts.has_unparsed_step = true;
             return Vec::new();
         };
-        let errors = self.sink.error_count();
-        self.check_phase_order(phase, &span, around);
-        let mut used = step_names(&phase.steps).map(|(name, _)| name);
-        if let Some(name) = used.find(|name| self.safety_facts.names.contains_key(*name)) {
+        let errors_before = self.sink.error_count();
+        self.check_phase_order(phase, &span, earlier_and_later);
+        let mut phase_step_names = step_names(&phase.steps).map(|(name, _)| name);
+        if let Some(name) = phase_step_names.find(|name| self.safety_facts.step_spans.contains_key(*name)) {
             let message = format!("the phase `{}` has a step `{name}` too", phase.name);
             let help = "use each phase once, and give your own steps other names";
             self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
@@ -72,16 +72,16 @@ impl StepParser<'_, '_> {
         for problem in sink.finish() {
             // Report only the first error, because later ones are probably its consequences.
             let is_consequence =
-                self.safety_facts.has_phase_error || self.sink.error_count() > errors;
+                self.safety_facts.has_phase_error || self.sink.error_count() > errors_before;
             let code = codes::ALL.iter().find(|code| code.id == problem.id);
             if let Some(code) = code.filter(|_| !is_consequence) {
                 let message = format!("in the phase `{}`: {}", phase.name, problem.message);
-                let read = format!("`quorate explain {}` prints its steps", phase.name);
+                let default_help = format!("`quorate explain {}` prints its steps", phase.name);
                 let help = problem.help.filter(|_| code.severity == Severity::Warning);
-                self.sink.add_help(code, &span, message, help.unwrap_or(read));
+                self.sink.add_help(code, &span, message, help.unwrap_or(default_help));
             }
         }
-        self.safety_facts.has_phase_error |= self.sink.error_count() > errors;
+        self.safety_facts.has_phase_error |= self.sink.error_count() > errors_before;
         self.included.push(phase.text.to_owned());
         with_phase_title(steps, &phase.title)
     }
@@ -107,21 +107,21 @@ impl StepParser<'_, '_> {
         span: &Range<usize>,
         (earlier, later): (&[Node], &[Node]),
     ) {
-        let lacks = |names: &[String], items: &[Node]| {
+        let missing_phases = |names: &[String], items: &[Node]| {
             let is_there = |name: &String| items.iter().any(|item| belongs_to_phase(item, name));
             (!names.is_empty() && !names.iter().any(is_there)).then(|| names.join("` or `"))
         };
-        let needs = if let Some(names) = lacks(&phase.after, earlier) {
+        let requirement = if let Some(names) = missing_phases(&phase.after, earlier) {
             format!("come after the phase `{names}`")
-        } else if let Some(names) = lacks(&phase.before, later) {
+        } else if let Some(names) = missing_phases(&phase.before, later) {
             format!("be followed by the phase `{names}`")
-        } else if phase.needs_approval && !self.safety_facts.approved {
+        } else if phase.needs_approval && !self.safety_facts.is_after_approval {
             "come after an `approve` step".to_owned()
         } else {
             return;
         };
         if !self.safety_facts.has_phase_error {
-            let message = format!("the phase `{}` must {needs}", phase.name);
+            let message = format!("the phase `{}` must {requirement}", phase.name);
             let help = "restore the order of the shipped playbook; to change a phase, paste the steps that \
                         `quorate explain PHASE` prints";
             self.sink.add_help(&codes::PHASE_ORDER, span, message, help);
@@ -137,7 +137,7 @@ impl StepParser<'_, '_> {
         scope: &mut VariableScope,
     ) -> Vec<Step> {
         let is_taken = |name: &str| {
-            self.safety_facts.names.contains_key(name)
+            self.safety_facts.step_spans.contains_key(name)
                 || step_names(list).any(|(own, _)| own == name)
         };
         if let Some((name, node)) = step_names(hook.steps).find(|(name, _)| is_taken(name)) {
@@ -145,15 +145,15 @@ impl StepParser<'_, '_> {
             hook.sink.add_help(&codes::DUPLICATE_STEP, &node.span, message, "choose another name");
             return Vec::new();
         }
-        let written = all_step_nodes(Some(hook.steps));
-        if let Some(node) = written.iter().find_map(|step| step.get("irreversible")) {
+        let hook_steps = all_step_nodes(Some(hook.steps));
+        if let Some(node) = hook_steps.iter().find_map(|step| step.get("irreversible")) {
             let message = "a hook cannot set the point of no return";
             let help = "remove `irreversible`, or attach the hook after the point of no return";
             hook.sink.add_help(&codes::NOT_HERE, &node.span, message, help);
             return Vec::new();
         }
         if self.safety_facts.is_past_no_return {
-            for undo in written.iter().filter_map(|step| step.get("undo")) {
+            for undo in hook_steps.iter().filter_map(|step| step.get("undo")) {
                 let message =
                     format!("this `undo` never runs: {playbook} is past its point of no return");
                 let help = "use `finally`, or attach the hook to an earlier phase";
@@ -161,10 +161,10 @@ impl StepParser<'_, '_> {
             }
         }
         self.included.push(hook.source.to_owned());
-        let asks = all_step_nodes(Some(list)).iter().any(|step| step.get("approve").is_some());
-        let is_unapproved = asks && !self.safety_facts.approved;
+        let has_approve_step = all_step_nodes(Some(list)).iter().any(|step| step.get("approve").is_some());
+        let is_before_approval = has_approve_step && !self.safety_facts.is_after_approval;
         let steps = self.parse_included_steps(hook.steps, &mut hook.sink, anchor, scope);
-        if is_unapproved && changes_before_approval(&steps) {
+        if is_before_approval && changes_before_approval(&steps) {
             let message =
                 format!("this hook changes something before {playbook} requests approval");
             let help =
@@ -175,17 +175,18 @@ impl StepParser<'_, '_> {
         with_phase_title(steps.collect(), &format!("Hook {}", hook.name))
     }
 
-    /// Reads steps that are written in another file. Later diagnostics about them point to `at`.
+    /// Reads steps that are written in another file. Later diagnostics about them point to `include_span`.
     fn parse_included_steps(
         &mut self,
         list: &Node,
         sink: &mut DiagnosticSink<'_>,
-        at: &Range<usize>,
+        include_span: &Range<usize>,
         scope: &mut VariableScope,
     ) -> Vec<Step> {
-        let outer_names = take(&mut self.safety_facts.names);
-        let (irreversible, approval_sections) =
-            (self.safety_facts.irreversible.len(), self.safety_facts.approval_sections.len());
+        // Spans in the other file mean nothing in this one, so those recorded from here on are replaced below.
+        let outer_names = take(&mut self.safety_facts.step_spans);
+        let (irreversible_before, approvals_before) =
+            (self.safety_facts.irreversible_spans.len(), self.safety_facts.approval_sections.len());
         let mut inner = StepParser {
             catalogue: self.catalogue,
             callees: self.callees,
@@ -194,25 +195,25 @@ impl StepParser<'_, '_> {
             safety_facts: take(&mut self.safety_facts),
             called: BTreeMap::new(),
             included: Vec::new(),
-            calls_unread: false,
+            calls_unreadable_playbook: false,
         };
         // A `let` name does not cross into another file, so a phase can gain one without a conflict.
         let own_definitions = take(&mut scope.definitions);
         let steps = inner.parse_steps(list, scope, EnclosingLoops::default());
         self.safety_facts = inner.safety_facts;
         self.called.extend(inner.called);
-        self.calls_unread |= inner.calls_unread;
+        self.calls_unreadable_playbook |= inner.calls_unreadable_playbook;
         scope.definitions = own_definitions;
         scope.resolve_definitions(self.sink);
         let safety_facts = &mut self.safety_facts;
         let spans =
-            safety_facts.names.values_mut().chain(&mut safety_facts.irreversible[irreversible..]);
+            safety_facts.step_spans.values_mut().chain(&mut safety_facts.irreversible_spans[irreversible_before..]);
         for span in spans.chain(
-            safety_facts.approval_sections[approval_sections..].iter_mut().map(|(span, _)| span),
+            safety_facts.approval_sections[approvals_before..].iter_mut().map(|(span, _)| span),
         ) {
-            span.clone_from(at);
+            span.clone_from(include_span);
         }
-        safety_facts.names.extend(outer_names);
+        safety_facts.step_spans.extend(outer_names);
         steps
     }
 }

@@ -31,13 +31,13 @@ pub(super) fn parse_params(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Pa
 }
 
 /// The type of the variable `params`. A parameter whose declaration is invalid has the type `Any`.
-pub(super) fn params_record_type(written: Option<&Node>, params: &[Param]) -> Type {
-    let Some(YamlValue::Map(written)) = written.map(|node| &node.kind) else {
+pub(super) fn params_record_type(declarations: Option<&Node>, params: &[Param]) -> Type {
+    let Some(YamlValue::Map(declarations)) = declarations.map(|node| &node.kind) else {
         return Type::record([]);
     };
-    Type::record_of(written.iter().map(|(key, _)| {
-        let read = params.iter().find(|param| param.name == key.name);
-        (Arc::from(key.name.as_str()), read.map_or(Type::Any, |param| param.ty.expression_type()))
+    Type::record_of(declarations.iter().map(|(key, _)| {
+        let parsed = params.iter().find(|param| param.name == key.name);
+        (Arc::from(key.name.as_str()), parsed.map_or(Type::Any, |param| param.ty.expression_type()))
     }))
 }
 
@@ -50,7 +50,7 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
     let required = fields.get("required").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let default = fields.get("default");
     let description = fields.get("description").and_then(|node| super::read_line(node, sink));
-    let any = i64::MIN..=i64::MAX;
+    let int_range = i64::MIN..=i64::MAX;
     let bounds = [fields.entry("min"), fields.entry("max")];
     let pattern = fields.entry("pattern");
     fields.finish(sink);
@@ -61,7 +61,7 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
         sink.add(&codes::BAD_DEFAULT, &key.span, message);
     }
     let ([min, max], [float_min, float_max]) = if ty == ParamType::Int {
-        (read_bounds(bounds, &any, int, sink), [None; 2])
+        (read_bounds(bounds, &int_range, int, sink), [None; 2])
     } else {
         ([None; 2], read_bounds(bounds, &FLOAT_BOUND_RANGE, number, sink))
     };

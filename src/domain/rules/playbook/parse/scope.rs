@@ -23,14 +23,14 @@ pub(super) struct VariableScope {
     names: BTreeMap<Arc<str>, Type>,
     /// Names given by `let`.
     pub(super) definitions: Definitions,
-    /// The playbook's step names and registered names, which a `let` above them may read.
-    later: Arc<[String]>,
+    /// The playbook's step names and the names given by `register`, which a `let` above them may read.
+    later_steps: Arc<[String]>,
 }
 
 impl VariableScope {
     pub(super) fn new(base: Schema) -> Self {
         let (steps, names) = (BTreeMap::new(), BTreeMap::new());
-        Self { base, steps, names, definitions: Definitions::default(), later: Arc::new([]) }
+        Self { base, steps, names, definitions: Definitions::default(), later_steps: Arc::new([]) }
     }
 
     /// Reads a `let`. A definition that reads one of the `steps` can be used once that step is declared.
@@ -44,21 +44,21 @@ impl VariableScope {
         let names: Vec<&str> = names.flatten().filter_map(Node::as_str).collect();
         let reserved = self.base.with("steps", Type::Any).with("self", Type::Any);
         self.definitions.read(node, (&self.variables(), &reserved), &names, sink);
-        self.later =
-            self.later.iter().cloned().chain(names.into_iter().map(str::to_owned)).collect();
+        self.later_steps =
+            self.later_steps.iter().cloned().chain(names.into_iter().map(str::to_owned)).collect();
     }
 
     /// Defines the `let` names whose steps have been declared since.
     pub(super) fn resolve_definitions(&mut self, sink: &mut DiagnosticSink<'_>) {
         if self.definitions.has_waiting() {
-            let later: Vec<&str> = self.later.iter().map(String::as_str).collect();
-            self.definitions.resolve(&self.variables(), &later, sink);
+            let later_steps: Vec<&str> = self.later_steps.iter().map(String::as_str).collect();
+            self.definitions.resolve(&self.variables(), &later_steps, sink);
         }
     }
 
     /// Reports the `let` names that read a step which never came into scope.
     pub(super) fn report_waiting_definitions(&mut self, sink: &mut DiagnosticSink<'_>) {
-        self.later = Arc::new([]);
+        self.later_steps = Arc::new([]);
         self.resolve_definitions(sink);
     }
 
@@ -91,12 +91,13 @@ impl VariableScope {
     }
 
     /// The schema for a step's `undo` and `finally`, which adds `self` with the step's output.
-    pub(super) fn schema_of_entry(&self, output: &Type) -> Schema {
-        let own = Type::record([("output", output.clone()), ("changed", Type::Bool)]);
-        self.schema().with("self", own)
+    pub(super) fn schema_for_cleanup(&self, output: &Type) -> Schema {
+        let self_type = Type::record([("output", output.clone()), ("changed", Type::Bool)]);
+        self.schema().with("self", self_type)
     }
 
-    /// Declares boolean parameters that the playbook may lack. Expressions test for them with `has`.
+    /// Declares a phase's `switches`: boolean parameters that the playbook may lack.
+    /// Expressions test for them with `has`.
     pub(super) fn declare_switches(&mut self, names: &[String]) {
         if let Some(Type::Record(params)) = self.base.bindings.get_mut("params") {
             for name in names {
@@ -122,8 +123,8 @@ impl VariableScope {
 
     /// The outputs of the steps that `outer` does not have.
     pub(super) fn outputs_missing_from(&self, outer: &Self) -> Vec<(Arc<str>, Type)> {
-        let own = self.steps.keys().filter(|step| !outer.steps.contains_key(*step));
-        own.filter_map(|step| Some((Arc::clone(step), self.output(step)?))).collect()
+        let inner_steps = self.steps.keys().filter(|step| !outer.steps.contains_key(*step));
+        inner_steps.filter_map(|step| Some((Arc::clone(step), self.output(step)?))).collect()
     }
 
     /// The output type of a step, if it has an output.

@@ -126,8 +126,8 @@ pub(super) struct ControlStepTypes {
 
 impl ControlStepTypes {
     /// Builds the types from the output type and any other fields of `steps.NAME`.
-    pub(super) fn new<const N: usize>(output: Type, beside: [(&str, Type); N]) -> Self {
-        let fields = beside.into_iter().chain([("output", output.clone())]);
+    pub(super) fn new<const N: usize>(output: Type, other_fields: [(&str, Type); N]) -> Self {
+        let fields = other_fields.into_iter().chain([("output", output.clone())]);
         let fields = fields.map(|(name, ty)| (name.into(), ty));
         Self { step: Type::record_of(fields), output }
     }
@@ -139,7 +139,7 @@ impl StepParser<'_, '_> {
         &mut self,
         node: &Node,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
         if let Some(phase) = node.get("use") {
             let message = "`use` is allowed only at the top level of a playbook";
@@ -147,43 +147,43 @@ impl StepParser<'_, '_> {
             return None;
         }
         let mut fields = MapReader::of(node, self.sink)?;
-        let beside = StepKeys::take(&mut fields, self.sink);
-        if let Some(named) = beside.r#let {
-            scope.read_definitions(named, &[node], self.sink);
+        let options = StepKeys::take(&mut fields, self.sink);
+        if let Some(let_node) = options.r#let {
+            scope.read_definitions(let_node, &[node], self.sink);
         }
         let name_span = &node.get("name").unwrap_or(node).span;
-        if let Some(name) = beside.name {
+        if let Some(name) = options.name {
             self.check_unique_step_name(name, name_span);
         }
-        let found = self.take_kind_key(&mut fields, CONTROL_KEYS);
-        self.safety_facts.has_gap |= found.is_none();
-        let mut step = found.and_then(|(key, value)| {
+        let kind_entry = self.take_kind_key(&mut fields, CONTROL_KEYS);
+        self.safety_facts.has_unparsed_step |= kind_entry.is_none();
+        let mut step = kind_entry.and_then(|(key, value)| {
             if CONTROL_KEYS.contains(&key.name.as_str()) {
-                self.parse_control_step(key, value, &beside, scope, around)
+                self.parse_control_step(key, value, &options, scope, enclosing)
             } else {
-                self.parse_action_step((key, value), &beside, name_span, scope, around)
+                self.parse_action_step((key, value), &options, name_span, scope, enclosing)
             }
         });
         if let Some(step) = &mut step {
-            step.title = beside.title;
+            step.title = options.title;
             scope.substitute(expressions_mut(step), &node.span, self.sink);
-            reject_probe_variables(step, beside.until.map(|(_, node)| node), self.sink);
+            reject_probe_variables(step, options.until.map(|(_, node)| node), self.sink);
         } else {
             // Declare the step anyway, so that later references do not cause more errors.
-            let register = beside.register.and_then(|(_, node)| node.as_str());
-            scope.declare_invalid_step(beside.name(), register);
+            let register = options.register.and_then(|(_, node)| node.as_str());
+            scope.declare_invalid_step(options.name(), register);
             scope.resolve_definitions(self.sink);
         }
         step
     }
 
     fn check_unique_step_name(&mut self, name: &str, span: &Range<usize>) {
-        if let Some(first) = self.safety_facts.names.get(name) {
+        if let Some(first) = self.safety_facts.step_spans.get(name) {
             let (line, _) = line_and_column(self.sink.text(), first.start);
             let message = format!("the step `{name}` is already defined on line {line}");
             self.sink.add(&codes::DUPLICATE_STEP, span, message);
         } else {
-            self.safety_facts.names.insert(name.to_owned(), span.clone());
+            self.safety_facts.step_spans.insert(name.to_owned(), span.clone());
         }
     }
 
@@ -194,11 +194,11 @@ impl StepParser<'_, '_> {
         fields: &mut MapReader<'n>,
         control: &[&str],
     ) -> Option<(&'n Key, &'n Node)> {
-        let known = |key: &Key| {
+        let is_kind_key = |key: &Key| {
             control.contains(&key.name.as_str()) || self.catalogue.contains_key(key.name.as_str())
         };
         let rest = fields.take_remaining();
-        let (kinds, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(key, _)| known(key));
+        let (kinds, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(key, _)| is_kind_key(key));
         for (key, _) in &others {
             self.report_unknown_step_key(key, fields, control);
         }
@@ -246,34 +246,34 @@ impl StepParser<'_, '_> {
     fn parse_action_step(
         &mut self,
         (key, value): (&Key, &Node),
-        beside: &StepKeys<'_>,
+        options: &StepKeys<'_>,
         name_span: &Range<usize>,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
         let spec = self.catalogue.get(key.name.as_str())?;
         let schema = scope.schema();
         self.check_destroys_declared(key, spec);
         let args = arguments::read(value, key, spec, &schema, self.sink);
-        let when = beside.when.map(|node| compile_condition(node, &schema, self.sink));
-        let timeout = self.parse_timeout(beside.timeout);
-        let retry = beside.retry.map(|(_, node)| parse_retry(node, self.sink));
-        let irreversible = self.parse_flag(beside.irreversible);
-        let on_error = self.parse_on_error(beside.on_error, irreversible);
+        let when = options.when.map(|node| compile_condition(node, &schema, self.sink));
+        let timeout = self.parse_timeout(options.timeout);
+        let retry = options.retry.map(|(_, node)| parse_retry(node, self.sink));
+        let irreversible = self.parse_flag(options.irreversible);
+        let on_error = self.parse_on_error(options.on_error, irreversible);
         let on_error =
             if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
         self.check_action_safety_rules(
             key,
             spec,
             value,
-            beside,
-            irreversible.then_some((name_span, around)),
+            options,
+            irreversible.then_some((name_span, enclosing)),
         );
         let member = value.get("member").and_then(Node::as_str);
         if let Some(member) = member
-            .filter(|_| spec.fences && !self.safety_facts.has_gap && !self.safety_facts.approved)
+            .filter(|_| spec.fences && !self.safety_facts.has_unparsed_step && !self.safety_facts.is_after_approval)
         {
-            let when = beside.when.and_then(Node::as_str).unwrap_or_default();
+            let when = options.when.and_then(Node::as_str).unwrap_or_default();
             self.check_fence_guard(
                 key,
                 member,
@@ -281,18 +281,18 @@ impl StepParser<'_, '_> {
             );
         }
 
-        scope.declare_step_output(beside.name(), Type::record([("output", spec.output.clone())]));
-        let register = self.parse_register(beside.register, &spec.output, scope);
+        scope.declare_step_output(options.name(), Type::record([("output", spec.output.clone())]));
+        let register = self.parse_register(options.register, &spec.output, scope);
         scope.resolve_definitions(self.sink);
-        let entries = scope.schema_of_entry(&spec.output);
-        let undo = self.parse_cleanup_entries(beside.undo, &entries);
-        let finally = self.parse_cleanup_entries(beside.finally, &entries);
+        let cleanup_schema = scope.schema_for_cleanup(&spec.output);
+        let undo = self.parse_cleanup_entries(options.undo, &cleanup_schema);
+        let finally = self.parse_cleanup_entries(options.finally, &cleanup_schema);
         let call = args.map(|args| action_call(spec, args));
-        let until = beside
+        let until = options
             .until
             .map(|entry| parse_until(entry, call.as_ref(), retry.is_some(), scope, self.sink));
         Some(Step {
-            name: beside.name().to_owned(),
+            name: options.name().to_owned(),
             kind: StepKind::Action(call?),
             when: transpose(when)?,
             timeout: timeout.unwrap_or(spec.timeout),
@@ -309,24 +309,26 @@ impl StepParser<'_, '_> {
         })
     }
 
+    /// Checks an action step against the rules for rollback and fencing. `irreversible` is set if the step is the point
+    /// of no return, and has the span of its name and the loops around it.
     fn check_action_safety_rules(
         &mut self,
         key: &Key,
         spec: &ActionSpec,
         value: &Node,
-        beside: &StepKeys<'_>,
+        options: &StepKeys<'_>,
         irreversible: Option<(&Range<usize>, EnclosingLoops)>,
     ) {
-        if let Some((name_span, around)) = irreversible {
-            self.record_irreversible_step(name_span, around);
-            self.safety_facts.is_past_no_return |= beside.when.is_none();
-            if let Some((undo, _)) = beside.undo {
+        if let Some((name_span, enclosing)) = irreversible {
+            self.record_irreversible_step(name_span, enclosing);
+            self.safety_facts.is_past_no_return |= options.when.is_none();
+            if let Some((undo, _)) = options.undo {
                 let message = "the undo of an irreversible step never runs";
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
         } else if spec.is_final
             && !self.safety_facts.is_past_no_return
-            && !self.safety_facts.has_gap
+            && !self.safety_facts.has_unparsed_step
         {
             let message = format!("{} cannot be rolled back", spec.name);
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
@@ -335,8 +337,8 @@ impl StepParser<'_, '_> {
         self.safety_facts.chose_survivor |= spec.chooses;
         self.safety_facts.finds_corrupt_member |=
             spec.role == Some(crate::rules::action::Role::FindCorrupt);
-        let fences = spec.fences && !self.safety_facts.has_gap;
-        if fences && self.safety_facts.irreversible.is_empty() && beside.undo.is_none() {
+        let fences = spec.fences && !self.safety_facts.has_unparsed_step;
+        if fences && self.safety_facts.irreversible_spans.is_empty() && options.undo.is_none() {
             let message =
                 format!("{} has no undo, so a failure would leave the member down", spec.name);
             let help = "add `undo`, or move the step after the point of no return";
@@ -348,10 +350,10 @@ impl StepParser<'_, '_> {
             );
         }
         let member = value.get("member").and_then(Node::as_str);
-        if let Some((undo, entries)) = beside.undo.filter(|_| fences)
+        if let Some((undo, entries)) = options.undo.filter(|_| fences)
             && let Some(inverse) = spec.undo.filter(|inverse| !may_call_action(entries, inverse, member))
             // Do not warn if the undo fences the member again: it is then meant to leave the member down.
-            && !self.catalogue.values().any(|row| row.fences && may_call_action(entries, row.name, member))
+            && !self.catalogue.values().any(|action| action.fences && may_call_action(entries, action.name, member))
         {
             let message = format!("no `undo` entry rolls back {}", spec.name);
             let help = format!("add {inverse} for the same `member`");
@@ -399,25 +401,25 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        beside: &StepKeys<'_>,
+        options: &StepKeys<'_>,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
-        self.report_misplaced_options(key, beside);
-        let when = beside.when.map(|node| compile_condition(node, &scope.schema(), self.sink));
-        let on_error = self.parse_on_error(beside.on_error, false);
-        let timeout = self.parse_timeout(beside.timeout).unwrap_or(EXPECT_TIMEOUT);
-        let (kind, gives) = self.parse_control_kind(key, value, (beside, on_error), scope, around);
+        self.report_misplaced_options(key, options);
+        let when = options.when.map(|node| compile_condition(node, &scope.schema(), self.sink));
+        let on_error = self.parse_on_error(options.on_error, /* irreversible */ false);
+        let timeout = self.parse_timeout(options.timeout).unwrap_or(EXPECT_TIMEOUT);
+        let (kind, types) = self.parse_control_kind(key, value, (options, on_error), scope, enclosing);
         let mut register = None;
-        if let Some(ControlStepTypes { step, output }) = gives {
-            scope.declare_step_output(beside.name(), step);
-            register = self.parse_register(beside.register, &output, scope);
+        if let Some(ControlStepTypes { step, output }) = types {
+            scope.declare_step_output(options.name(), step);
+            register = self.parse_register(options.register, &output, scope);
         } else {
-            scope.declare_step_output(beside.name(), Type::record([]));
+            scope.declare_step_output(options.name(), Type::record([]));
         }
         scope.resolve_definitions(self.sink);
         Some(Step {
-            name: beside.name().to_owned(),
+            name: options.name().to_owned(),
             kind: kind?,
             when: transpose(when)?,
             timeout,
@@ -435,14 +437,14 @@ impl StepParser<'_, '_> {
     }
 
     /// Reports the options that cannot be used with this control key.
-    fn report_misplaced_options(&mut self, key: &Key, beside: &StepKeys<'_>) {
+    fn report_misplaced_options(&mut self, key: &Key, options: &StepKeys<'_>) {
         let mut misplaced =
-            vec![beside.retry, beside.until, beside.undo, beside.finally, beside.irreversible];
+            vec![options.retry, options.until, options.undo, options.finally, options.irreversible];
         if !["foreach", "call"].contains(&key.name.as_str()) {
-            misplaced.push(beside.register);
+            misplaced.push(options.register);
         }
         if ["foreach", "call", "wait", "approve"].contains(&key.name.as_str()) {
-            misplaced.push(beside.timeout);
+            misplaced.push(options.timeout);
         }
         for (field, _) in misplaced.into_iter().flatten() {
             let message = format!("`{}` cannot be used with `{}`", field.name, key.name);
@@ -454,15 +456,15 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        (beside, on_error): (&StepKeys<'_>, OnError),
+        (options, on_error): (&StepKeys<'_>, OnError),
         scope: &VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
         // An `approve` step satisfies the checks for prior approval only if it has no `when`. Inside a loop, it
         // satisfies them only for the later steps of that loop.
-        let always = beside.when.is_none();
+        let is_unconditional = options.when.is_none();
         match key.name.as_str() {
-            "foreach" => self.parse_foreach(beside.name(), value, scope, around),
+            "foreach" => self.parse_foreach(options.name(), value, scope, enclosing),
             "wait" => (self.parse_wait(value, scope), None),
             "expect" => (self.parse_expect(value, scope), None),
             "require" => (
@@ -471,19 +473,19 @@ impl StepParser<'_, '_> {
             ),
             "record" => {
                 let kind = self.parse_record(value, scope);
-                self.safety_facts.has_gap |= kind.is_none();
+                self.safety_facts.has_unparsed_step |= kind.is_none();
                 (kind, None)
             }
             "approve" => {
-                self.safety_facts.approved |= always;
+                self.safety_facts.is_after_approval |= is_unconditional;
                 let output =
                     Type::record([("reachable", Type::list(Type::Str)), ("by_person", Type::Bool)]);
-                (self.parse_approve(value, around), Some(ControlStepTypes::new(output, [])))
+                (self.parse_approve(value, enclosing), Some(ControlStepTypes::new(output, [])))
             }
             _ => {
-                let (kind, gives) = self.parse_call(value, scope, (around, always), on_error);
-                self.safety_facts.has_gap |= gives.is_none();
-                (kind, gives.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
+                let (kind, types) = self.parse_call(value, scope, (enclosing, is_unconditional), on_error);
+                self.safety_facts.has_unparsed_step |= types.is_none();
+                (kind, types.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
             }
         }
     }
@@ -597,8 +599,8 @@ fn may_call_action(entries: &Node, action: &str, member: Option<&str>) -> bool {
         when.as_str() == Some("false")
             || super::literal_value(when).and_then(|it| it.as_bool()) == Some(false)
     };
-    let mut run = entries.iter().filter(|entry| !entry.get("when").is_some_and(is_never));
-    run.any(|entry| {
+    let mut runnable = entries.iter().filter(|entry| !entry.get("when").is_some_and(is_never));
+    runnable.any(|entry| {
         entry.get(action).is_some_and(|args| args.get("member").and_then(Node::as_str) == member)
     })
 }

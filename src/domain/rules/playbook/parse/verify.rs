@@ -50,18 +50,18 @@ pub(super) fn read_verify(
     steps: &mut Vec<Step>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Expr, Option<Template>)> {
-    let written = steps.len();
-    let (mut that, mut message) = read_as_written(node, catalogue, &mut scope, steps, sink)?;
-    let own = message.iter_mut().map(ExpressionMut::Template);
-    scope.substitute(own.chain([ExpressionMut::Expr(&mut that)]), &node.span, sink);
-    if let Some(query) = steps.get_mut(written) {
+    let query_step_index = steps.len();
+    let (mut that, mut message) = read_before_substitution(node, catalogue, &mut scope, steps, sink)?;
+    let templates = message.iter_mut().map(ExpressionMut::Template);
+    scope.substitute(templates.chain([ExpressionMut::Expr(&mut that)]), &node.span, sink);
+    if let Some(query) = steps.get_mut(query_step_index) {
         scope.substitute(expressions_mut(query), &node.span, sink);
         reject_probe_variables(query, Some(node), sink);
     }
     Some((that, message))
 }
 
-fn read_as_written(
+fn read_before_substitution(
     node: &Node,
     catalogue: &Catalogue,
     scope: &mut VariableScope,

@@ -42,8 +42,8 @@ pub(super) fn substitute_in_rung(
     span: &Range<usize>,
     sink: &mut DiagnosticSink<'_>,
 ) {
-    let own = rung.definitions.iter_mut().map(|one| &mut one.expr);
-    let conditions = own.chain(&mut rung.when).map(ExpressionMut::Expr);
+    let definition_exprs = rung.definitions.iter_mut().map(|one| &mut one.expr);
+    let conditions = definition_exprs.chain(&mut rung.when).map(ExpressionMut::Expr);
     let with = rung.with.values_mut().flat_map(arg_templates_mut);
     shared.substitute(conditions.chain(with), schema, span, sink);
 }

@@ -57,7 +57,7 @@ pub fn grammar() -> FileSchema {
         optional_key("concurrency", CONCURRENCY.schema(), "How many runs of this response may work at once, on different \
             subjects. A percentage refers to the cluster's nodes, or to its hosts if it has no nodes. Without this key, \
             a run has the cluster to itself. A run about `host` or `custom` then only excludes other such runs."),
-        return_key(),
+        return_to_service_key(),
         impact_key(),
         required_key("ladder", ValueSchema::list(ValueSchema::Keys(rung_keys())), "The playbooks to try, in order. The next rung is tried when a \
             run has ended and `confirm` still holds. An empty ladder leaves the incident to an operator."),
@@ -74,7 +74,7 @@ pub(in crate::rules) fn impact_key() -> KeySchema {
 }
 
 #[rustfmt::skip]
-pub(in crate::rules) fn return_key() -> KeySchema {
+pub(in crate::rules) fn return_to_service_key() -> KeySchema {
     let form = ValueSchema::Either(vec![DURATION_FORM, ValueSchema::one_of_strings(&["never"])]);
     optional_key("return_to_service", form, "For node responses: how long a node must be ready and free of problems \
         before quorate removes the cordon and taints that its repair left, and ends a parked repair. With `never` or \

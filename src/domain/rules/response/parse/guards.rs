@@ -112,8 +112,8 @@ fn parse_max_unhealthy(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<MaxUnhealthy> {
     if !matches!(node.kind, YamlValue::Map(_)) {
-        let most = UNHEALTHY_NODES.read(node, sink);
-        return Some(MaxUnhealthy { cluster: most, zone: most });
+        let limit = UNHEALTHY_NODES.read(node, sink);
+        return Some(MaxUnhealthy { cluster: limit, zone: limit });
     }
     let UnhealthyKeys { cluster, zone } = UnhealthyKeys::read(node, sink)?;
     Some(MaxUnhealthy { cluster: cluster.or(base.cluster), zone: zone.or(base.zone) })
@@ -127,14 +127,16 @@ impl Form<'_> for CountOrPercentage {
     type Value = NodeLimit;
 
     fn schema(&self) -> ValueSchema {
-        ValueSchema::Either(vec![self.0.schema(), ValueSchema::Text(self.1, Some("^[0-9]+%$"))])
+        let Self(count_range, description) = self;
+        ValueSchema::Either(vec![count_range.schema(), ValueSchema::Text(description, Some("^[0-9]+%$"))])
     }
 
     fn read(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<NodeLimit> {
+        let Self(count_range, _) = self;
         if matches!(node.kind, YamlValue::Scalar(ScalarValue::Int(_), _)) {
-            return Some(NodeLimit::Nodes(self.0.read(node, sink)? as usize));
+            return Some(NodeLimit::Nodes(count_range.read(node, sink)? as usize));
         }
-        let (got, least) = (node.as_str().unwrap_or_default(), *self.0.start() as usize);
+        let (got, least) = (node.as_str().unwrap_or_default(), *count_range.start() as usize);
         let message = match got.strip_suffix('%').and_then(|digits| digits.parse().ok()) {
             Some(percent) if (least..=100).contains(&percent) => {
                 return Some(NodeLimit::Percent(percent));
