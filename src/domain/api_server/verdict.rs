@@ -134,19 +134,19 @@ pub fn judge(
 }
 
 fn overall_verdict(servers: &[ApiServerAssessment]) -> (ApiServerVerdict, String) {
-    let of = |is_wanted: fn(ApiServerStatus) -> bool| {
+    let reasons_where = |is_wanted: fn(ApiServerStatus) -> bool| {
         let found = servers.iter().filter(move |server| is_wanted(server.status));
         found.map(|server| server.why.as_str()).collect::<Vec<_>>()
     };
-    let ready = of(|status| status == ApiServerStatus::Ready).len();
-    let others = of(|status| status != ApiServerStatus::Ready).join("; ");
+    let ready = reasons_where(|status| status == ApiServerStatus::Ready).len();
+    let others = reasons_where(|status| status != ApiServerStatus::Ready).join("; ");
     if ready == servers.len() && ready > 0 {
         return (ApiServerVerdict::Up, "every API server is ready".into());
     }
     if ready > 0 {
-        let is_way =
+        let only_kubeconfig_address_fails =
             servers.iter().all(|one| one.host.is_none() != (one.status == ApiServerStatus::Ready));
-        let text = if is_way {
+        let text = if only_kubeconfig_address_fails {
             format!(
                 "every API server is ready, but not through the kubeconfig's address: {others}; check the load \
                  balancer instead of restarting API servers"
@@ -156,19 +156,19 @@ fn overall_verdict(servers: &[ApiServerAssessment]) -> (ApiServerVerdict, String
         };
         return (ApiServerVerdict::Degraded, text);
     }
-    if !of(|status| status == ApiServerStatus::Refuses).is_empty() {
+    if !reasons_where(|status| status == ApiServerStatus::Refuses).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check quorate's credentials and CA, and the server's certificate"),
         );
     }
-    if !of(|status| status == ApiServerStatus::Unreached).is_empty() {
+    if !reasons_where(|status| status == ApiServerStatus::Unreached).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check the load balancer, routes and firewalls"),
         );
     }
-    if of(|status| status.is_ready() == Some(false)).is_empty() {
+    if reasons_where(|status| status.is_ready() == Some(false)).is_empty() {
         let text = format!(
             "{others}; no other source confirms the outage; mark the control plane hosts with \
              `control_plane: true`"
@@ -183,14 +183,14 @@ fn assess_server(
     reachable: &BTreeSet<HostName>,
     hosts: &HostReadings,
 ) -> ApiServerAssessment {
-    let has_host = server.host.as_ref().is_some_and(|host| reachable.contains(host));
-    let there = server
+    let is_host_reachable = server.host.as_ref().is_some_and(|host| reachable.contains(host));
+    let readiness_on_host = server
         .host
         .as_ref()
         .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.answer.as_ref());
-    let (status, why) = match classify_server(server, has_host) {
+    let (status, why) = match classify_server(server, is_host_reachable) {
         (ApiServerStatus::Gone | ApiServerStatus::Silent, _)
-            if there.is_some_and(|reply| reply.failing.is_empty()) =>
+            if readiness_on_host.is_some_and(|reply| reply.failing.is_empty()) =>
         {
             (
                 ApiServerStatus::Unreached,
@@ -203,8 +203,8 @@ fn assess_server(
     ApiServerAssessment { host: server.host.clone(), status, why: format!("{name}: {why}") }
 }
 
-fn classify_server(server: &ApiServerProbe, has_host: bool) -> (ApiServerStatus, String) {
-    let answer = match (&server.ready.answer, &server.without_etcd) {
+fn classify_server(server: &ApiServerProbe, is_host_reachable: bool) -> (ApiServerStatus, String) {
+    let error = match (&server.ready.answer, &server.without_etcd) {
         (ReadingValue::Known(readiness), _) => return classify_readiness(readiness),
         // The full check got no response, but the one that excludes etcd did.
         (ReadingValue::Unknown { .. }, Some(Reading { answer: ReadingValue::Known(rest), .. })) => {
@@ -219,13 +219,13 @@ fn classify_server(server: &ApiServerProbe, has_host: bool) -> (ApiServerStatus,
     if let Some(refusal) = server.ready.rejection_reason() {
         return (ApiServerStatus::Refuses, format!("reachable, but cannot be queried: {refusal}"));
     }
-    if has_host {
+    if is_host_reachable {
         return (
             ApiServerStatus::Gone,
-            format!("the host responds, but the API server does not: {answer}"),
+            format!("the host responds, but the API server does not: {error}"),
         );
     }
-    (ApiServerStatus::Silent, answer.to_string())
+    (ApiServerStatus::Silent, error.to_string())
 }
 
 fn etcd_unreachable_status() -> (ApiServerStatus, String) {
@@ -236,12 +236,12 @@ fn etcd_unreachable_status() -> (ApiServerStatus, String) {
 /// other checks.
 pub fn classify_readiness(readiness: &Readiness) -> (ApiServerStatus, String) {
     let failing = &readiness.failing;
-    let has = |is: fn(&str) -> bool| failing.iter().any(|check| is(check));
+    let any_failing = |is_wanted: fn(&str) -> bool| failing.iter().any(|check| is_wanted(check));
     if failing.is_empty() {
         (ApiServerStatus::Ready, "ready".into())
-    } else if has(|check| check == "shutdown") {
+    } else if any_failing(|check| check == "shutdown") {
         (ApiServerStatus::Stopping, "the API server is shutting down".into())
-    } else if has(|check| check.starts_with("etcd")) {
+    } else if any_failing(|check| check.starts_with("etcd")) {
         etcd_unreachable_status()
     } else if failing.iter().all(|check| is_startup_check(check)) {
         (
@@ -254,8 +254,8 @@ pub fn classify_readiness(readiness: &Readiness) -> (ApiServerStatus, String) {
 }
 
 fn is_startup_check(check: &str) -> bool {
-    let starts = ["poststarthook/", "informer-sync", "autoregister-completion"];
-    starts.iter().any(|start| check.starts_with(start))
+    let prefixes = ["poststarthook/", "informer-sync", "autoregister-completion"];
+    prefixes.iter().any(|prefix| check.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub struct ServiceObservation {
     /// The main process, if the service is running.
     pub process: Option<MainProcess>,
     /// Whether the service manager is starting or stopping the service.
+    #[deprecated(note = "RENAME is_starting_or_stopping")]
     pub changes: bool,
     /// Whether the process is stopped by a signal or blocked on disk I/O.
     pub hangs: bool,
@@ -48,6 +49,7 @@ pub struct ServiceObservation {
     #[serde(rename = "said")]
     pub log_lines: Vec<String>,
     /// An API server's `/readyz` response when probed from its own host. `None` if there was no response.
+    #[deprecated(note = "RENAME readiness")]
     pub answer: Option<Readiness>,
 }
 

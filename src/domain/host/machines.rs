@@ -67,7 +67,7 @@ impl BootRisk {
         .find_map(|(applies, risk)| applies.then_some(risk))
     }
 
-    /// The risk as a predicate about the member.
+    /// The risk as text that follows the member's name.
     pub fn describe(self) -> &'static str {
         match self {
             Self::Empty => "has an empty data directory",
@@ -125,10 +125,10 @@ impl<'a> Machines<'a> {
     /// The node that runs on a host.
     pub(crate) fn node_of(self, host: &str) -> Option<(&'a NodeName, &'a NodeState)> {
         let nodes = &self.nodes?.nodes;
-        let is_there = |(_, state): &(&NodeName, &NodeState)| {
+        let is_on_host = |(_, state): &(&NodeName, &NodeState)| {
             state.host.as_ref().is_some_and(|own| own.as_str() == host)
         };
-        nodes.get_key_value(host).filter(is_there).or_else(|| nodes.iter().find(is_there))
+        nodes.get_key_value(host).filter(is_on_host).or_else(|| nodes.iter().find(is_on_host))
     }
 
     /// The power control of a listed or discovered host.
@@ -205,13 +205,14 @@ impl<'a> Machines<'a> {
     }
 
     /// Why a host must stay off because of its etcd member, which could bring back data that the cluster has given up.
+    #[deprecated(note = "RENAME member_reason_to_stay_off")]
     pub(crate) fn member_keeping_off(self, host: &str, etcd: &EtcdJudgement) -> Option<String> {
         let mut members = etcd.members.iter().filter(|(_, state)| state.host.as_str() == host);
         members.find_map(|(name, state)| {
-            let given_up = state.permanence.map(|_| "is permanently lost");
+            let lost = state.permanence.map(|_| "is permanently lost");
             let removed = (!state.voter).then_some("is not a voter of the cluster");
             let risk = self.boot_risks.get(name).map(|risk| risk.describe());
-            let why = given_up.or(removed).or(risk)?;
+            let why = lost.or(removed).or(risk)?;
             Some(format!("its member {name} {why}"))
         })
     }
@@ -230,12 +231,12 @@ impl<'a> Machines<'a> {
         })
     }
 
-    /// Whether a host's node is cordoned, or another controller is working on it.
+    /// Whether a host's node is excluded, cordoned or being deleted, or another controller is working on it.
     pub(crate) fn is_under_maintenance(self, host: &str) -> bool {
         self.node_of(host).is_some_and(|(_, state)| state.is_handled_externally())
     }
 
-    /// Whether quorate does not switch this host on to restore etcd.
+    /// Whether quorate must leave this host off, even if switching it on could restore etcd's quorum.
     pub(crate) fn is_kept_off(self, host: &str, etcd: &EtcdJudgement) -> bool {
         let trust = self.power_of(host).map(|power| self.mapping_trust(host, &power, None));
         matches!(trust, Some(MappingTrust::Wrong(_)))

@@ -76,7 +76,7 @@ impl PowerReading {
         self.controller.as_ref().ok().map(|status| status.state)
     }
 
-    /// Compares the host with its controller's report. `None` unless both answered and the state is settled.
+    /// Compares the host with its controller's report. `None` unless both answered and the power is not changing.
     pub fn check_mapping(&self) -> Option<MappingCheck> {
         let (status, host) = (self.controller.as_ref().ok()?, self.host?);
         let mismatch = |why: String| MappingCheck::Mismatched { why };

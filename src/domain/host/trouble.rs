@@ -67,33 +67,33 @@ pub fn diagnose_service(
     service: &str,
     host: &HostObservation,
 ) -> Option<(ServiceFailureCause, String)> {
-    let seen = host.services.get(service)?;
-    let answer = seen.answer.as_ref().map(classify_readiness);
-    if matches!(&answer, Some((ApiServerStatus::Ready, _))) {
+    let observed = host.services.get(service)?;
+    let readiness = observed.answer.as_ref().map(classify_readiness);
+    if matches!(&readiness, Some((ApiServerStatus::Ready, _))) {
         // The host's own `/readyz` probe does not verify the server's certificate, but real clients do.
         return detect_invalid_certificate(service, host)
             .or_else(|| Some((ServiceFailureCause::None, format!("{service} is ready"))));
     }
-    let found = detect_turned_off(service, seen)
+    let found = detect_turned_off(service, observed)
         .or_else(|| detect_full_disk(host))
         .or_else(|| detect_invalid_certificate(service, host))
         .or_else(|| {
-            detect_etcd_unreachable(host, answer.as_ref().map(|(standing, _)| *standing))
+            detect_etcd_unreachable(host, readiness.as_ref().map(|(status, _)| *status))
                 .filter(|_| service == API_SERVER)
         })
-        .or_else(|| detect_failed_dependency(service, host, seen))
-        .or_else(|| detect_kms_failure(seen));
-    Some(found.unwrap_or_else(|| diagnose_process(service, seen, answer, host.now)))
+        .or_else(|| detect_failed_dependency(service, host, observed))
+        .or_else(|| detect_kms_failure(observed));
+    Some(found.unwrap_or_else(|| diagnose_process(service, observed, readiness, host.now)))
 }
 
 /// Detects a service that was turned off on purpose. A disabled service that is still running counts as in use.
 fn detect_turned_off(
     service: &str,
-    seen: &ServiceObservation,
+    observed: &ServiceObservation,
 ) -> Option<(ServiceFailureCause, String)> {
-    let text = match seen.off? {
+    let text = match observed.off? {
         ServiceOffReason::Masked => "is masked, possibly on purpose, and cannot be started",
-        ServiceOffReason::Disabled if seen.process.is_none() => {
+        ServiceOffReason::Disabled if observed.process.is_none() => {
             "is down and disabled, possibly on purpose"
         }
         ServiceOffReason::NoManifest => "has no manifest in the kubelet's static pod directory",
@@ -113,24 +113,24 @@ fn detect_invalid_certificate(
     service: &str,
     host: &HostObservation,
 ) -> Option<(ServiceFailureCause, String)> {
-    let own = host.certificates.iter().filter(|dated| dated.service == service);
-    let mut dates = own.map(|dated| &dated.certificate);
-    let wrong = dates.find(|date| host.now >= date.until || host.now < date.from)?;
-    let when = if host.now < wrong.from {
-        format!("is not valid before {}; check the clock", text::time(wrong.from))
+    let own = host.certificates.iter().filter(|entry| entry.service == service);
+    let mut certificates = own.map(|entry| &entry.certificate);
+    let invalid = certificates.find(|validity| host.now >= validity.until || host.now < validity.from)?;
+    let when = if host.now < invalid.from {
+        format!("is not valid before {}; check the clock", text::time(invalid.from))
     } else {
-        format!("expired at {}; renew it, then restart {service}", text::time(wrong.until))
+        format!("expired at {}; renew it, then restart {service}", text::time(invalid.until))
     };
-    Some((ServiceFailureCause::Certificate, format!("the certificate {} {when}", wrong.owner)))
+    Some((ServiceFailureCause::Certificate, format!("the certificate {} {when}", invalid.owner)))
 }
 
 /// Detects an API server that cannot reach etcd. The etcd errors that an exited server logged are ignored: etcd may be
 /// back by now, and restarting the API server would then help.
 fn detect_etcd_unreachable(
     host: &HostObservation,
-    standing: Option<ApiServerStatus>,
+    status: Option<ApiServerStatus>,
 ) -> Option<(ServiceFailureCause, String)> {
-    let text = match standing {
+    let text = match status {
         Some(ApiServerStatus::NoEtcd) => {
             "the API server is running, but gets no response from etcd"
         }
@@ -149,29 +149,29 @@ fn detect_etcd_unreachable(
 fn detect_failed_dependency(
     service: &str,
     host: &HostObservation,
-    seen: &ServiceObservation,
+    observed: &ServiceObservation,
 ) -> Option<(ServiceFailureCause, String)> {
     let is_down = |name: &str| {
-        let below = host.services.get(name);
-        below.is_some_and(|below| below.process.is_none() && !below.changes)
+        let dependency = host.services.get(name);
+        dependency.is_some_and(|dependency| dependency.process.is_none() && !dependency.changes)
     };
-    let needs_runtime = seen.is_pod || service == KUBELET;
+    let needs_runtime = observed.is_pod || service == KUBELET;
     if needs_runtime && is_down(RUNTIME) {
         return Some((ServiceFailureCause::Runtime, "the container runtime is not running".into()));
     }
     if needs_runtime && host.services.get(RUNTIME).is_some_and(|runtime| runtime.hangs) {
         return Some((ServiceFailureCause::Runtime, "the container runtime hangs".into()));
     }
-    let is_dead = seen.is_pod && is_down(KUBELET);
-    is_dead
+    let lacks_kubelet = observed.is_pod && is_down(KUBELET);
+    lacks_kubelet
         .then(|| (ServiceFailureCause::Kubelet, "the kubelet that starts it is not running".into()))
 }
 
 /// Detects a failing KMS plugin. The readiness check is named `kms-providers`, or `kms-provider-0` in older versions.
 /// This runs after `detect_failed_dependency`, because the plugin is often a pod, which a failed runtime or kubelet
 /// would also break.
-fn detect_kms_failure(seen: &ServiceObservation) -> Option<(ServiceFailureCause, String)> {
-    let mut failing = seen.answer.as_ref()?.failing.iter();
+fn detect_kms_failure(observed: &ServiceObservation) -> Option<(ServiceFailureCause, String)> {
+    let mut failing = observed.answer.as_ref()?.failing.iter();
     let check = failing.find(|check| check.starts_with("kms-provider"))?;
     let text = format!(
         "the API server is running, but its KMS plugin fails ({check}); fix the plugin or the key service, because a \
@@ -182,16 +182,16 @@ fn detect_kms_failure(seen: &ServiceObservation) -> Option<(ServiceFailureCause,
 
 fn diagnose_process(
     service: &str,
-    seen: &ServiceObservation,
-    answer: Option<(ApiServerStatus, String)>,
+    observed: &ServiceObservation,
+    readiness: Option<(ApiServerStatus, String)>,
     now: Time,
 ) -> (ServiceFailureCause, String) {
-    let last_line = seen.log_lines.last().map_or_default(|line| format!("; last log line: {line}"));
-    let again =
-        format!("{service} has restarted {}{last_line}", text::count(seen.restarts, "time"));
-    let Some(process) = seen.process else {
-        return if seen.restarts >= CRASH_LOOP_RESTARTS {
-            (ServiceFailureCause::Crashes, again)
+    let last_line = observed.log_lines.last().map_or_default(|line| format!("; last log line: {line}"));
+    let restarts_text =
+        format!("{service} has restarted {}{last_line}", text::count(observed.restarts, "time"));
+    let Some(process) = observed.process else {
+        return if observed.restarts >= CRASH_LOOP_RESTARTS {
+            (ServiceFailureCause::Crashes, restarts_text)
         } else {
             (ServiceFailureCause::Stopped, format!("{service} is not running{last_line}"))
         };
@@ -202,18 +202,18 @@ fn diagnose_process(
             format!("{service} is running (process {})", process.pid),
         );
     }
-    if matches!(answer, Some((ApiServerStatus::Stopping, _))) {
+    if matches!(readiness, Some((ApiServerStatus::Stopping, _))) {
         return (
             ServiceFailureCause::Starts,
             format!("{service} is shutting down and will restart by itself"),
         );
     }
     let is_new = process.began.is_some_and(|began| now.since(began) < API_SERVER_STARTUP_TIME);
-    let reply = answer.map(|(_, reply)| reply);
+    let reply = readiness.map(|(_, reply)| reply);
     match (is_new, reply) {
         (true, Some(reply)) => (ServiceFailureCause::Starts, reply),
-        (true, None) if seen.restarts >= CRASH_LOOP_RESTARTS => {
-            (ServiceFailureCause::Crashes, again)
+        (true, None) if observed.restarts >= CRASH_LOOP_RESTARTS => {
+            (ServiceFailureCause::Crashes, restarts_text)
         }
         (true, None) => (ServiceFailureCause::Starts, "the API server is still starting".into()),
         (false, Some(reply)) => (ServiceFailureCause::Hangs, reply),

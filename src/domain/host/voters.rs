@@ -34,11 +34,12 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The voters that a machine takes with it.
+/// The voters that stop if a machine goes down.
 #[derive(Debug)]
 pub(crate) struct LocalVoters<'j> {
     pub(crate) names: Vec<&'j MemberName>,
-    /// Whether the machine only may run a voter. `names` then has the one that would be missed most.
+    /// Whether no voter is known to run there, but the node's role suggests one. `names` then has at most one voter
+    /// that is not known to be elsewhere, preferably one that follows the leader.
     pub(crate) is_assumed: bool,
 }
 
@@ -76,15 +77,15 @@ impl<'a> Machines<'a> {
         }
         let is_listed = |host: &str| self.cluster.hosts.contains_key(host);
         let is_elsewhere = |name: &MemberName| {
-            let has_host = self.cluster.member(name.as_str()).map(|it| it.host.as_str());
+            let member_host = self.cluster.member(name.as_str()).map(|it| it.host.as_str());
             let mut nodes = self.nodes.into_iter().flat_map(|all| all.nodes.values());
-            (has_host.is_some_and(is_listed) && place.host.is_some_and(is_listed))
+            (member_host.is_some_and(is_listed) && place.host.is_some_and(is_listed))
                 || nodes.any(|other| self.runs_member(Place::of_node(other), name))
         };
-        let worth = |name: &&MemberName| {
+        let importance = |name: &&MemberName| {
             etcd.members.get(*name).map(|it| (it.follows == Some(true), it.alive != Some(false)))
         };
-        let assumed = etcd.voters.iter().filter(|name| !is_elsewhere(name)).max_by_key(worth);
+        let assumed = etcd.voters.iter().filter(|name| !is_elsewhere(name)).max_by_key(importance);
         LocalVoters { names: assumed.into_iter().collect(), is_assumed: true }
     }
 }

@@ -81,6 +81,7 @@ pub struct Ledger {
     pub recent: Vec<Attempt>,
     /// The end of the last destructive attempt that no person approved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME last_automatic_destructive_at")]
     pub last_automatic: Option<Time>,
     /// Attempts that failed since the last success.
     pub failures: u32,
@@ -119,14 +120,14 @@ impl Ledger {
         if self.recent.iter().all(&wanted) {
             return self.clone();
         }
-        let mut part = Self { unhealthy_since: self.unhealthy_since, ..Self::default() };
+        let mut filtered = Self { unhealthy_since: self.unhealthy_since, ..Self::default() };
         for attempt in self.recent.iter().filter(|attempt| wanted(attempt)) {
-            part.record_attempt(attempt.clone());
+            filtered.record_attempt(attempt.clone());
             if self.unhealthy_since.is_none_or(|since| attempt.at < since) {
-                part.denials = 0; // A denial does not outlast its outage.
+                filtered.denials = 0; // A denial does not outlast its outage.
             }
         }
-        part
+        filtered
     }
 
     /// All attempts ever.

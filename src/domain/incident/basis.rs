@@ -24,8 +24,10 @@ pub struct Basis {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
     /// How long `confirm` had held.
+    #[deprecated(note = "RENAME confirm_streak")]
     pub held: StreakProgress,
     /// The result of the response that was loaded then.
+    #[deprecated(note = "RENAME decision")]
     pub answer: ResponseDecision,
 }
 

@@ -21,29 +21,29 @@ pub fn is_subject_to_limits(subject: &Subject) -> bool {
 /// Tracks which responses of a cluster have reached a limit.
 #[derive(Clone, Debug, Default)]
 pub struct CardinalityLimit {
-    full: BTreeSet<ResponseName>,
+    at_limit: BTreeSet<ResponseName>,
 }
 
 impl CardinalityLimit {
     /// Records that a limit refused one of the response's subjects or incidents. Returns whether this is the first
     /// refusal since the limit was reached.
     pub fn record_refusal(&mut self, response: &ResponseName) -> bool {
-        self.full.insert(response.clone())
+        self.at_limit.insert(response.clone())
     }
 
-    /// Marks a response as no longer at its limit once its count (`held`) has fallen to 90% of `max`, and returns
+    /// Marks a response as no longer at its limit once its `count` has fallen to 90% of `max`, and returns
     /// whether that changed its state. The margin prevents flapping at the limit.
     pub fn clear_if_below_limit(
         &mut self,
         response: &ResponseName,
-        held: usize,
+        count: usize,
         max: usize,
     ) -> bool {
-        held <= max - max / 10 && self.full.remove(response)
+        count <= max - max / 10 && self.at_limit.remove(response)
     }
 
     /// The responses that are at the limit.
     pub fn responses_at_limit(&self) -> impl Iterator<Item = &ResponseName> {
-        self.full.iter()
+        self.at_limit.iter()
     }
 }

@@ -29,7 +29,7 @@ pub struct Correlation {
     alerts: SharedMap<i64, Arc<Alert>>,
     subjects: SharedMap<Subject, AlertIdsBySignal>,
     /// The number of subjects with labels, per response.
-    bounded: BTreeMap<ResponseName, usize>,
+    labelled_subjects: BTreeMap<ResponseName, usize>,
     /// When the index was last pruned.
     pruned_at: Option<Time>,
     /// The last known silences. `None` until the Alertmanager has listed them.
@@ -61,7 +61,7 @@ impl Correlation {
         alert: &Arc<Alert>,
         now: Time,
     ) -> IndexedSubjects {
-        let mut filed = IndexedSubjects::default();
+        let mut indexed = IndexedSubjects::default();
         for response in responses.values() {
             let mut signals = response.matching_signals(&alert.labels).peekable();
             if signals.peek().is_none() {
@@ -72,20 +72,20 @@ impl Correlation {
                 if !is_firing_or_recent(alert, response, now) {
                     continue;
                 }
-                let held = self.bounded.entry(response.name.clone()).or_default();
-                if *held >= SUBJECTS_MAX {
-                    filed.refused.push(subject);
+                let count = self.labelled_subjects.entry(response.name.clone()).or_default();
+                if *count >= SUBJECTS_MAX {
+                    indexed.refused.push(subject);
                     continue;
                 }
-                *held += 1;
+                *count += 1;
             }
             self.add_to_subject(&subject, signals, alert.id);
-            filed.touched.push(subject);
+            indexed.touched.push(subject);
         }
-        if !filed.touched.is_empty() {
+        if !indexed.touched.is_empty() {
             self.alerts.insert_mut(alert.id, alert.clone());
         }
-        filed
+        indexed
     }
 
     fn add_to_subject<'a>(
@@ -95,28 +95,28 @@ impl Correlation {
         id: i64,
     ) {
         let known = self.subjects.get(subject);
-        let mut of = known.cloned().unwrap_or_else(AlertIdsBySignal::new_sync);
-        let mut is_news = known.is_none();
+        let mut by_signal = known.cloned().unwrap_or_else(AlertIdsBySignal::new_sync);
+        let mut has_changed = known.is_none();
         for signal in signals {
-            if of.get(signal).is_some_and(|ids| ids.contains(&id)) {
+            if by_signal.get(signal).is_some_and(|ids| ids.contains(&id)) {
                 continue;
             }
-            let mut ids = of.get(signal).cloned().unwrap_or_else(SharedSet::new_sync);
+            let mut ids = by_signal.get(signal).cloned().unwrap_or_else(SharedSet::new_sync);
             ids.insert_mut(id);
-            of.insert_mut(signal.into(), ids);
-            is_news = true;
+            by_signal.insert_mut(signal.into(), ids);
+            has_changed = true;
         }
-        if is_news {
-            self.subjects.insert_mut(subject.clone(), of);
+        if has_changed {
+            self.subjects.insert_mut(subject.clone(), by_signal);
         }
     }
 
     /// Counts a subject's alerts for each signal. A firing alert is included if it was repeated within `stale_after`,
     /// and a resolved alert if it resolved within `memory`.
     pub fn signals(&self, subject: &Subject, response: &Response, now: Time) -> Vec<Signal> {
-        let filed = self.subjects.get(subject);
+        let by_signal = self.subjects.get(subject);
         let signal = |name: &String| {
-            let ids = filed.and_then(|signals| signals.get(name.as_str()));
+            let ids = by_signal.and_then(|signals| signals.get(name.as_str()));
             let ids = ids.into_iter().flat_map(SharedSet::iter);
             let alerts = ids.filter_map(|id| self.alerts.get(id)).map(Arc::as_ref);
             Signal::new(name, alerts, response, self, now)
@@ -140,8 +140,8 @@ impl Correlation {
     /// `memory` ago. A whole-cluster subject stays as long as its alerts, which explain past repairs.
     pub fn prune(&mut self, responses: &BTreeMap<ResponseName, Arc<Response>>, now: Time) {
         self.pruned_at = Some(now);
-        self.bounded.clear();
-        let (mut kept, mut filed) = (SharedMap::new_sync(), BTreeSet::new());
+        self.labelled_subjects.clear();
+        let (mut kept, mut indexed_ids) = (SharedMap::new_sync(), BTreeSet::new());
         for (subject, signals) in &self.subjects {
             let signals = self.without_deleted_alerts(signals);
             if is_subject_to_limits(subject) {
@@ -152,25 +152,25 @@ impl Correlation {
                 {
                     continue;
                 }
-                *self.bounded.entry(subject.response.clone()).or_default() += 1;
+                *self.labelled_subjects.entry(subject.response.clone()).or_default() += 1;
             } else if signals.is_empty() {
                 continue;
             }
-            filed.extend(alert_ids(&signals));
+            indexed_ids.extend(alert_ids(&signals));
             kept.insert_mut(subject.clone(), signals);
         }
         self.subjects = kept;
-        let gone = self.alerts.keys().filter(|id| !filed.contains(id)).copied();
-        self.remove(&gone.collect::<Vec<_>>());
+        let unindexed_ids = self.alerts.keys().filter(|id| !indexed_ids.contains(id)).copied();
+        self.remove(&unindexed_ids.collect::<Vec<_>>());
     }
 
     /// A copy of `signals` without the deleted alerts.
     fn without_deleted_alerts(&self, signals: &AlertIdsBySignal) -> AlertIdsBySignal {
-        let living = |ids: &SharedSet<i64>| {
+        let existing = |ids: &SharedSet<i64>| {
             let ids = ids.iter().filter(|id| self.alerts.contains_key(*id)).copied();
             ids.collect::<SharedSet<i64>>()
         };
-        let signals = signals.iter().map(|(name, ids)| (name.clone(), living(ids)));
+        let signals = signals.iter().map(|(name, ids)| (name.clone(), existing(ids)));
         signals.filter(|(_, ids)| !ids.is_empty()).collect()
     }
 
@@ -181,7 +181,7 @@ impl Correlation {
 
     /// How many subjects with labels a response has.
     pub fn labelled_subject_count(&self, response: &ResponseName) -> usize {
-        self.bounded.get(response).copied().unwrap_or_default()
+        self.labelled_subjects.get(response).copied().unwrap_or_default()
     }
 
     /// Every subject that has alerts.
@@ -243,7 +243,7 @@ pub fn subject_of_alert(cluster: &ClusterName, response: &Response, alert: &Labe
 pub struct Signal {
     /// Its name.
     pub name: String,
-    /// Alerts that fire, were delivered and are not suppressed.
+    /// Alerts that fire, were delivered by a webhook, were repeated within `stale_after` and are not suppressed.
     pub firing: usize,
     /// Firing alerts that are suppressed, or that no webhook has delivered. They give context, but never open an
     /// incident.

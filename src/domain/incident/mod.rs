@@ -169,7 +169,7 @@ pub enum IncidentEvent {
         /// Its output as text of a bounded size, beginning with the cause of any failure.
         output: String,
     },
-    /// An operator has denied its repair, and holds it until a chosen time.
+    /// An operator has denied its repair, and postpones it until a chosen time.
     IncidentSnoozed {
         /// The operator.
         by: String,
@@ -276,6 +276,7 @@ pub struct Incident {
     /// Its id.
     pub id: IncidentId,
     /// The positions of its records in the journal stream.
+    #[deprecated(note = "RENAME record_positions")]
     pub places: Vec<u64>,
     /// The incident's subject.
     pub subject: Subject,
@@ -300,6 +301,7 @@ pub struct Incident {
     /// The last `ask` or `escalate` decision, until its cause ends. It is not stored, because an open incident is
     /// always rebuilt from its records.
     #[serde(skip)]
+    #[deprecated(note = "RENAME open_ask_or_escalation")]
     pub operator_call: Option<CurrentDecision>,
     /// Its last snooze, which may have ended. Like `operator_call`, it is not stored.
     #[serde(skip)]
@@ -320,8 +322,10 @@ pub struct Incident {
     pub diagnostics: Vec<IncidentDiagnostic>,
     /// The playbooks that only `observe` mode kept from starting. Unlike the decision, they remain after a recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[deprecated(note = "RENAME skipped_in_observe_mode")]
     pub observed_playbooks: Vec<PlaybookName>,
     /// The index of the next rung.
+    #[deprecated(note = "RENAME next_rung")]
     pub rung: usize,
     /// Its outcome and closing time, once it is closed.
     pub closed: Option<(IncidentOutcome, Time)>,
@@ -341,11 +345,12 @@ pub struct Streaks {
     pub first_sample: Option<Time>,
     /// Whether an earlier rung of the ladder has been eligible in every sample since the last run ended. If so, nothing
     /// has changed since that rung was tried, and going back to it would not help.
+    #[deprecated(note = "RENAME earlier_rung_already_tried")]
     pub is_tried: bool,
 }
 
 impl Streaks {
-    /// Takes a sample: whether `confirm` holds and whether the subject is healthy, each three-valued.
+    /// Takes a sample: whether `confirm` holds and whether the subject is healthy, each `None` if unknown.
     pub fn sample(
         &mut self,
         confirms: Option<bool>,
@@ -446,8 +451,8 @@ impl Incident {
                 link_text(*cause)
             }
             IncidentEvent::Decided { action, reason, text, until, verdict, playbook, basis: _ } => {
-                let is_new = playbook.as_ref().filter(|it| !self.observed_playbooks.contains(it));
-                self.observed_playbooks.extend(is_new.cloned());
+                let new_playbook = playbook.as_ref().filter(|it| !self.observed_playbooks.contains(it));
+                self.observed_playbooks.extend(new_playbook.cloned());
                 let (action, reason) = (action.clone(), reason.clone());
                 let text = text.clone();
                 let current = CurrentDecision { action, reason, text, until: *until, at };
@@ -485,13 +490,14 @@ impl Incident {
         }
     }
 
-    /// Returns the line for the timeline. `None` if only the pass ends, because the run's end is already there.
+    /// Returns the line for the timeline. `None` if the run's outcome was already recorded: the event then only ends
+    /// the attempt.
     fn end_rung(&mut self, run: RunId, outcome: Outcome, is_last: bool) -> Option<String> {
         if is_last {
             self.rung = 0;
         }
-        let hit = self.runs.iter_mut().find(|(id, ..)| *id == run);
-        if hit.is_some_and(|(.., ended)| ended.replace(outcome).is_some()) {
+        let entry = self.runs.iter_mut().find(|(id, ..)| *id == run);
+        if entry.is_some_and(|(.., ended)| ended.replace(outcome).is_some()) {
             return None;
         }
         self.runs.sort_by_key(|(id, _, outcome)| (outcome.is_none(), *id == run));
@@ -574,7 +580,8 @@ impl Incident {
         }
     }
 
-    /// Whether the rung has `once`, and its playbook has had its run.
+    /// Whether the rung has `once`, and a run of its playbook has ended in this incident without being cancelled.
+    #[deprecated(note = "RENAME has_already_run_once_rung")]
     pub(crate) fn has_used_up(&self, rung: &Rung) -> bool {
         rung.runs_once
             && self.runs.iter().any(|(_, playbook, outcome)| {
@@ -587,7 +594,8 @@ impl Incident {
         self.open_runs().next().is_some()
     }
 
-    /// Its runs that have not ended, oldest first. There are two while a retry works beside an approval request.
+    /// Its runs that have not ended, oldest first. There are two if a rung with `retry` runs while another run
+    /// awaits approval.
     pub fn open_runs(&self) -> impl DoubleEndedIterator<Item = (RunId, &PlaybookName)> {
         let open = self.runs.iter().filter(|(.., outcome)| outcome.is_none());
         open.map(|(run, playbook, _)| (*run, playbook))
@@ -617,13 +625,13 @@ impl Incident {
 
     /// The outcome to record if the incident closes with a healthy subject.
     pub fn outcome_if_healthy(&self) -> IncidentOutcome {
-        let had = |end| self.runs.iter().any(|(.., outcome)| *outcome == Some(end));
+        let has_run_with = |wanted| self.runs.iter().any(|(.., outcome)| *outcome == Some(wanted));
         // A failed or abandoned run leaves changes in place. They may have caused the recovery, so the subject does not
         // count as having recovered by itself.
-        let was_left = had(Outcome::Failed) || had(Outcome::Parked);
-        match (had(Outcome::Succeeded), self.was_confirmed) {
+        let left_changes = has_run_with(Outcome::Failed) || has_run_with(Outcome::Parked);
+        match (has_run_with(Outcome::Succeeded), self.was_confirmed) {
             (true, _) => IncidentOutcome::Recovered,
-            (false, true) if self.is_escalated() || was_left => IncidentOutcome::Escalated,
+            (false, true) if self.is_escalated() || left_changes => IncidentOutcome::Escalated,
             (false, true) => IncidentOutcome::RecoveredByItself,
             (false, false) => IncidentOutcome::NotConfirmed,
         }

@@ -70,8 +70,8 @@ impl SubjectObservation {
         self.describe_after(None)
     }
 
-    /// Like [`Self::describe`], but omits the reason if it is that of `stated`, which the reader has already seen.
-    pub fn describe_after(&self, stated: Option<&Self>) -> String {
+    /// Like [`Self::describe`], but omits the reason if it is that of `already_shown`.
+    pub fn describe_after(&self, already_shown: Option<&Self>) -> String {
         let state = match (self.condition, self.verdict.as_str()) {
             (SubjectCondition::Down, "down") => "The Kubernetes API was down",
             (SubjectCondition::Down, "leaderless_alive") => {
@@ -96,18 +96,18 @@ impl SubjectObservation {
             (SubjectCondition::Unhealthy, OWN_ALERT_CONFIRMED) => "The alert reported a fault",
             (SubjectCondition::Unhealthy, _) => "Probes showed the fault",
         };
-        if stated.is_some_and(|stated| stated.text == self.text) {
+        if already_shown.is_some_and(|already_shown| already_shown.text == self.text) {
             return format!("{state}.");
         }
         format!("{state}. Details: {}", sentence(&self.text))
     }
 
-    /// The timeline's entries for this observation, oldest first. `before` is the previous condition, and `stated` is
-    /// as in [`Self::describe_after`].
+    /// The timeline's entries for this observation, oldest first. `before` is the previous condition, and
+    /// `already_shown` is as in [`Self::describe_after`].
     pub fn timeline_entries(
         &self,
         before: Option<SubjectCondition>,
-        stated: Option<&Self>,
+        already_shown: Option<&Self>,
     ) -> impl Iterator<Item = (Time, String)> + use<> {
         let earlier = format!(
             "first failed probe: Probes showed a different fault until {}. This time does not count as detection.",
@@ -115,7 +115,7 @@ impl SubjectObservation {
         );
         let is_own_alert = self.verdict == OWN_ALERT_CONFIRMED;
         let change = if is_own_alert { "fault began" } else { self.condition.change_from(before) };
-        let change = format!("{change}: {}", self.describe_after(stated));
+        let change = format!("{change}: {}", self.describe_after(already_shown));
         let earlier = self.unhealthy_since.map(|at| (at, earlier));
         earlier.into_iter().chain([(self.since, change)])
     }

@@ -8,10 +8,10 @@ use super::{
     reason::{DecisionAction, Reason},
 };
 
-/// The `ask` or `escalate` decision that is open after `decision`: `decision` itself, or else the earlier `call` if its
+/// The `ask` or `escalate` decision that is open after `decision`: `decision` itself, or else `earlier` if its
 /// cause remains. `verdict` is the verdict label that was journalled with `decision`.
 pub(super) fn call_after_decision(
-    call: Option<CurrentDecision>,
+    earlier: Option<CurrentDecision>,
     decision: &CurrentDecision,
     verdict: Option<&str>,
 ) -> Option<CurrentDecision> {
@@ -21,7 +21,7 @@ pub(super) fn call_after_decision(
     {
         return Some(decision.clone());
     }
-    call.filter(|call| !resolves_call(call, decision, verdict))
+    earlier.filter(|earlier| !resolves_call(earlier, decision, verdict))
 }
 
 /// Whether `decision` shows that the cause of `call`, an earlier `ask` or `escalate` decision, is gone.
@@ -39,6 +39,7 @@ fn resolves_call(
         // does not show that the fault is gone.
         Reason::NotConfirmed => verdict != Some("unknown"),
         Reason::NoPlaybook => cause.is_playbook_specific(),
+        // `Reason` is ordered like the guards. If a later guard blocks, the guard of `cause` has passed.
         Reason::Version | Reason::Capability => cause < reason,
         // The incident now waits only for runs in progress.
         Reason::Budget => cause == Reason::Budget,

@@ -32,7 +32,7 @@ pub struct ClusterMatcherIndex {
     /// The entries of a hash table from a label to the clusters that require it, sorted by bucket. Each entry is the
     /// hash of a label's name and value, and the cluster's position in `clusters`.
     by_label: Vec<(u64, u32)>,
-    /// The start of each bucket in `filed`, followed by the end of the last. The number of buckets is a power of two.
+    /// The start of each bucket in `by_label`, then the end of the last. The number of buckets is a power of two.
     starts: Vec<u32>,
     /// The positions of the clusters without an equality matcher.
     unindexed: Vec<u32>,
@@ -44,32 +44,32 @@ impl ClusterMatcherIndex {
     /// Builds the index. Each cluster is indexed under the required label value that the fewest others share.
     pub fn new(clusters: impl IntoIterator<Item = (ClusterName, Matchers)>) -> Self {
         let clusters: Vec<_> = clusters.into_iter().collect();
-        let mut demanded: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+        let mut clusters_per_label: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         for label in clusters.iter().flat_map(|(_, matches)| matches.equalities()) {
-            *demanded.entry(label).or_default() += 1;
+            *clusters_per_label.entry(label).or_default() += 1;
         }
-        let (mut filed, mut rest) = (Vec::with_capacity(clusters.len()), Vec::new());
-        for (place, (_, matches)) in (0..).zip(&clusters) {
-            let rarest = matches.equalities().min_by_key(|label| demanded.get(label));
+        let (mut by_label, mut unindexed) = (Vec::with_capacity(clusters.len()), Vec::new());
+        for (position, (_, matches)) in (0..).zip(&clusters) {
+            let rarest = matches.equalities().min_by_key(|label| clusters_per_label.get(label));
             match rarest {
-                Some((name, value)) => filed.push((hash_label(name, value), place)),
-                None => rest.push(place),
+                Some((name, value)) => by_label.push((hash_label(name, value), position)),
+                None => unindexed.push(position),
             }
         }
-        let buckets = (filed.len() * 2).next_power_of_two();
-        filed.sort_unstable_by_key(|(hash, place)| (bucket_index(*hash, buckets), *place));
+        let buckets = (by_label.len() * 2).next_power_of_two();
+        by_label.sort_unstable_by_key(|(hash, position)| (bucket_index(*hash, buckets), *position));
         let mut starts = vec![0; buckets + 1];
-        for (hash, _) in &filed {
+        for (hash, _) in &by_label {
             starts[bucket_index(*hash, buckets) + 1] += 1;
         }
-        for at in 1..starts.len() {
-            starts[at] += starts[at - 1];
+        for bucket in 1..starts.len() {
+            starts[bucket] += starts[bucket - 1];
         }
         let required = clusters.iter().map(|(_, matches)| {
             matches.names().filter(|name| !matches.allows(name, "")).map(str::to_owned).collect()
         });
         let required = required.collect();
-        Self { clusters, by_label: filed, starts, unindexed: rest, required }
+        Self { clusters, by_label, starts, unindexed, required }
     }
 
     /// The missing labels that keep an alert from matching any cluster. Empty if it has all labels that some cluster
@@ -95,10 +95,10 @@ impl ClusterMatcherIndex {
 
     /// The cluster that owns these labels, or why none does.
     pub fn owner(&self, labels: &Labels) -> Owner {
-        let mut places: Vec<usize> = self.matching_positions(labels).collect();
-        places.sort_unstable();
-        let mut names = places.iter().map(|place| self.clusters[*place].0.clone());
-        match places.len() {
+        let mut positions: Vec<usize> = self.matching_positions(labels).collect();
+        positions.sort_unstable();
+        let mut names = positions.iter().map(|position| self.clusters[*position].0.clone());
+        match positions.len() {
             0 => Owner::Unmatched,
             1 => names.next().map_or(Owner::Unmatched, Owner::Cluster),
             _ => Owner::Ambiguous(names.collect()),
@@ -110,16 +110,16 @@ impl ClusterMatcherIndex {
         let position = || self.cluster_names().position(|it| it.as_str() == labels.get("cluster"));
         let named = (labels.get("alertname") == RENEWAL_ALERT).then(position).flatten();
         let buckets = self.starts.len() - 1;
-        let filed = labels.iter().flat_map(move |(name, value)| {
+        let indexed = labels.iter().flat_map(move |(name, value)| {
             let hash = hash_label(name, value);
-            let at = bucket_index(hash, buckets);
-            let of_bucket = self.starts[at] as usize..self.starts[at + 1] as usize;
-            self.by_label[of_bucket].iter().filter(move |(filed, _)| *filed == hash)
+            let bucket = bucket_index(hash, buckets);
+            let bucket_range = self.starts[bucket] as usize..self.starts[bucket + 1] as usize;
+            self.by_label[bucket_range].iter().filter(move |(entry_hash, _)| *entry_hash == hash)
         });
-        let places = filed.map(|(_, place)| *place).chain(self.unindexed.iter().copied());
-        let places = places.map(|place| place as usize);
+        let candidates = indexed.map(|(_, index)| *index).chain(self.unindexed.iter().copied());
+        let candidates = candidates.map(|index| index as usize);
         let matched =
-            places.filter(move |at| named.is_none() && self.clusters[*at].1.matches(labels));
+            candidates.filter(move |index| named.is_none() && self.clusters[*index].1.matches(labels));
         named.into_iter().chain(matched)
     }
 }

@@ -1,9 +1,9 @@
-//! An operator's hold on one incident, and its end.
+//! Snoozes, with which an operator postpones an incident's repair, and retries, which end a snooze.
 
 use super::Incident;
 use crate::base::{text, time::Time};
 
-/// A hold that an operator has put on an incident with a denial.
+/// A period without repairs of an incident, which an operator chose when denying its approval request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snooze {
     /// The operator.
@@ -15,7 +15,7 @@ pub struct Snooze {
 }
 
 impl Snooze {
-    /// Says who holds the incident, for how long and why.
+    /// Says who snoozed the incident, for how long and why.
     pub fn describe(&self) -> String {
         let (until, reason) = (text::time(self.until), text::sentence(&self.reason));
         format!("{} has snoozed the incident until {until}. Reason: {reason}", self.by)

@@ -40,6 +40,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterState {
     /// The stream position of the next record to apply.
+    #[deprecated(note = "RENAME next_position")]
     pub next: u64,
     /// Open and closed incidents by ID. IDs are time-ordered, so the oldest comes first.
     pub incidents: SharedMap<IncidentId, Incident>,
@@ -78,30 +79,30 @@ pub struct ClusterState {
     /// The health records that retention will delete.
     pub(super) health_index: Arc<HealthRecordIndex>,
     /// The open incident of each subject.
-    open: SharedMap<Subject, IncidentId>,
+    open_by_subject: SharedMap<Subject, IncidentId>,
     /// The number of open incidents whose subject has labels, such as a node, by response.
     open_with_labels: BTreeMap<ResponseName, usize>,
     open_runs: Vec<RunId>,
     /// When each subject's last incident closed.
-    closed: SharedMap<Subject, Time>,
+    closed_at: SharedMap<Subject, Time>,
 }
 
 impl ClusterState {
     /// Applies one record. A record about an unknown incident, run or loss has no effect.
     pub fn apply(&mut self, record: &Record, at: Time) -> Result<(), Illegal> {
-        let n = self.next;
+        let position = self.next;
         self.next += 1;
         match record {
             Record::Incident(record) => {
                 self.apply_incident_record(record, at);
                 if let Some(incident) = self.incidents.get_mut(&record.incident) {
-                    incident.places.push(n);
+                    incident.places.push(position);
                 }
             }
             Record::Run(record) => {
                 self.apply_run_record(record, at)?;
                 if let Some(run) = self.runs.get_mut(&record.run) {
-                    run.places.push(n);
+                    run.places.push(position);
                 }
             }
             Record::AttemptEnded(record) => {
@@ -135,10 +136,10 @@ impl ClusterState {
             Record::FollowUpSet(follow_up) => self.add_follow_up(follow_up),
             Record::FollowUpReported(report) => self.apply_follow_up_report(report),
             Record::KeptChanged(RetainedFilesChanged { run, event }) => {
-                if let Some(kept) =
+                if let Some(files) =
                     RetainedRunFiles::after_event(self.retained_files.get(run), event, at)
                 {
-                    self.retained_files.insert_mut(*run, kept);
+                    self.retained_files.insert_mut(*run, files);
                 }
             }
             Record::DisruptionChanged(event) => {
@@ -152,7 +153,7 @@ impl ClusterState {
             Record::MembersDiscovered(members) => self.discovered = Arc::new(members.clone()),
             Record::HealthChanged(record) => {
                 record.changes.iter().for_each(|change| self.apply_health_change(change, at));
-                self.index_health_record(n, at);
+                self.index_health_record(position, at);
             }
         }
         Ok(())
@@ -161,17 +162,17 @@ impl ClusterState {
     fn apply_incident_record(&mut self, record: &IncidentRecord, at: Time) {
         if let Some(incident) = self.incidents.get_mut(&record.incident) {
             incident.apply(&record.event, at);
-            // Only the closing event updates the `open` index. When a later event arrives, such as the end of the last
+            // Only the closing event updates `open_by_subject`. When a later event arrives, such as the end of the last
             // run, the subject's entry may already belong to a new incident.
             if matches!(record.event, IncidentEvent::IncidentClosed { .. }) {
                 let subject = incident.subject.clone();
-                if self.open.remove_mut(&subject) && !subject.labels.is_empty() {
+                if self.open_by_subject.remove_mut(&subject) && !subject.labels.is_empty() {
                     let open = self.open_with_labels.entry(subject.response.clone()).or_default();
                     *open = open.saturating_sub(1);
                     self.open_with_labels.retain(|_, open| *open > 0);
                 }
                 self.mark_subject_healthy(&subject);
-                self.closed.insert_mut(subject, at);
+                self.closed_at.insert_mut(subject, at);
             }
         } else if let Some(opened) = Incident::open(record.incident, &record.event, at) {
             let mut ledger = self.ledgers.get(&opened.subject).cloned().unwrap_or_default();
@@ -180,7 +181,7 @@ impl ClusterState {
             if !opened.subject.labels.is_empty() {
                 *self.open_with_labels.entry(opened.subject.response.clone()).or_default() += 1;
             }
-            self.open.insert_mut(opened.subject.clone(), opened.id);
+            self.open_by_subject.insert_mut(opened.subject.clone(), opened.id);
             self.incidents.insert_mut(opened.id, opened);
         }
     }
@@ -208,13 +209,13 @@ impl ClusterState {
             let ended = UnhealthyPeriod::new(&change.part, before, at);
             Arc::make_mut(&mut self.health_history).push(ended);
         }
-        let Some(is) = change.unhealthy.clone() else {
+        let Some(verdict) = change.unhealthy.clone() else {
             self.health.remove_mut(&change.part);
             return;
         };
         let since = self.health.get(&change.part).map_or(at, |before| before.since);
         let changed = (since != at).then_some(at);
-        self.health.insert_mut(change.part.clone(), UnhealthyState { since, changed, current: is });
+        self.health.insert_mut(change.part.clone(), UnhealthyState { since, changed, current: verdict });
     }
 
     /// Marks a subject as healthy. An empty ledger is dropped, because alert labels can create any number of subjects.
@@ -235,8 +236,8 @@ impl ClusterState {
         self.follow_ups.retain(|old| {
             old.cluster_id == follow_up.cluster_id || !is_of_etcd(old) || !is_of_etcd(follow_up)
         });
-        let kept: Vec<RunId> = self.follow_ups.iter().map(|old| old.run).collect();
-        self.findings.retain(|(run, _), _| *run == follow_up.run || kept.contains(run));
+        let watched_runs: Vec<RunId> = self.follow_ups.iter().map(|old| old.run).collect();
+        self.findings.retain(|(run, _), _| *run == follow_up.run || watched_runs.contains(run));
         self.follow_ups.push(follow_up.clone());
     }
 
@@ -254,18 +255,18 @@ impl ClusterState {
 
     /// Removes the incidents and runs that ended before `before`, and returns their IDs.
     pub fn prune_ended_before(&mut self, before: Time) -> (Vec<IncidentId>, Vec<RunId>) {
-        let over = |at: Option<Time>| at.is_some_and(|at| at < before);
+        let is_expired = |at: Option<Time>| at.is_some_and(|at| at < before);
         let incidents = self.incidents.values();
         // Keep an incident whose run is unfinished, because that run's attempt is still to be recorded on it.
-        let has_open_run = |i: &Incident| {
-            let mut runs = i.runs.iter().filter_map(|(run, ..)| self.runs.get(run));
-            i.is_diagnosing()
+        let has_open_run = |incident: &Incident| {
+            let mut runs = incident.runs.iter().filter_map(|(run, ..)| self.runs.get(run));
+            incident.is_diagnosing()
                 || runs.any(|run| run.finished.is_none() || self.has_tracked_leftovers(run))
         };
-        let incidents = incidents.filter(|i| over(i.closed.as_ref().map(|(_, at)| *at)));
+        let incidents = incidents.filter(|incident| is_expired(incident.closed.as_ref().map(|(_, at)| *at)));
         let incidents = incidents.filter(|incident| !has_open_run(incident));
         let incidents: Vec<IncidentId> = incidents.map(|incident| incident.id).collect();
-        let runs = self.runs.values().filter(|run| over(run.finished.as_ref().map(|(.., at)| *at)));
+        let runs = self.runs.values().filter(|run| is_expired(run.finished.as_ref().map(|(.., at)| *at)));
         let runs: Vec<RunId> =
             runs.filter(|run| !self.has_tracked_leftovers(run)).map(|run| run.id).collect();
         for id in &incidents {
@@ -274,21 +275,21 @@ impl ClusterState {
         for id in &runs {
             self.runs.remove_mut(id);
         }
-        let closed = self.closed.iter().filter(|(_, at)| **at < before);
+        let closed = self.closed_at.iter().filter(|(_, at)| **at < before);
         let closed: Vec<Subject> = closed.map(|(subject, _)| subject.clone()).collect();
         for subject in &closed {
-            self.closed.remove_mut(subject);
+            self.closed_at.remove_mut(subject);
         }
         (incidents, runs)
     }
 
-    /// Rebuilds the `closed` index from the incidents.
+    /// Rebuilds the `closed_at` index from the incidents.
     pub(super) fn rebuild_closed_index(&mut self) {
-        self.closed = SharedMap::new_sync();
+        self.closed_at = SharedMap::new_sync();
         for incident in self.incidents.values() {
             let Some((_, at)) = incident.closed else { continue };
-            let at = self.closed.get(&incident.subject).map_or(at, |known| at.max(*known));
-            self.closed.insert_mut(incident.subject.clone(), at);
+            let at = self.closed_at.get(&incident.subject).map_or(at, |known| at.max(*known));
+            self.closed_at.insert_mut(incident.subject.clone(), at);
         }
     }
 
@@ -353,10 +354,10 @@ impl ClusterState {
     pub fn record_positions(&self, incidents: &[IncidentId], runs: &[RunId]) -> Vec<u64> {
         let incidents = incidents.iter().filter_map(|id| self.incidents.get(id));
         let runs = runs.iter().filter_map(|id| self.runs.get(id));
-        let mut places: Vec<u64> =
+        let mut positions: Vec<u64> =
             incidents.flat_map(|incident| &incident.places).copied().collect();
-        places.extend(runs.flat_map(|run| &run.places));
-        places
+        positions.extend(runs.flat_map(|run| &run.places));
+        positions
     }
 
     /// The unfinished runs, oldest first. They may be parked.
@@ -368,6 +369,7 @@ impl ClusterState {
     ///
     /// A rebuild comes first, then the run that is changing the control plane, then those that may change it. Other runs
     /// follow, those that need an operator first. Among equals, the oldest wins.
+    #[deprecated(note = "RENAME most_important_open_run")]
     pub fn open_run(&self) -> Option<&Run> {
         self.open_runs().min_by_key(|run| {
             let is_on_control_plane = run.plan.scope.includes_control_plane();
@@ -388,7 +390,7 @@ impl ClusterState {
 
     /// Incidents that are not closed.
     pub fn open_incidents(&self) -> impl Iterator<Item = &Incident> {
-        self.open.values().filter_map(|id| self.incidents.get(id))
+        self.open_by_subject.values().filter_map(|id| self.incidents.get(id))
     }
 
     /// The number of a response's open incidents whose subject has labels, such as a node.
@@ -398,12 +400,12 @@ impl ClusterState {
 
     /// The open incident of a subject.
     pub fn open_incident_for(&self, subject: &Subject) -> Option<&Incident> {
-        self.open.get(subject).and_then(|id| self.incidents.get(id))
+        self.open_by_subject.get(subject).and_then(|id| self.incidents.get(id))
     }
 
     /// When the subject's last incident closed, if that is still within retention.
     pub fn last_closed_at(&self, subject: &Subject) -> Option<Time> {
-        self.closed.get(subject).copied()
+        self.closed_at.get(subject).copied()
     }
 
     /// The oldest unacknowledged loss record.

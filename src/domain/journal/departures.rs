@@ -45,10 +45,10 @@ impl Run {
 
     /// Whether the run added this member and did not remove it again.
     pub(crate) fn has_added_member(&self, member: &MemberName) -> bool {
-        let adds = self.started_actions().filter(|(_, call, row)| {
-            adds_member(call) && call.traits.member_argument(&row.args) == Some(member.as_str())
+        let adds = self.started_actions().filter(|(_, call, state)| {
+            adds_member(call) && call.traits.member_argument(&state.args) == Some(member.as_str())
         });
-        adds.filter_map(|(.., row)| parse_id_field(row.output()?))
+        adds.filter_map(|(.., state)| parse_id_field(state.output()?))
             .any(|id| !self.has_removed_member(id))
     }
 
@@ -59,27 +59,27 @@ impl Run {
     /// The IDs of the members that the run started to remove, in a step or in a cleanup entry.
     pub(crate) fn removed_members(&self) -> impl Iterator<Item = EtcdId> {
         let steps = self.started_actions().filter(|(_, call, _)| call.traits.is_final);
-        let entries = self.entries.values().filter(|row| row.started);
-        let rows = steps.map(|(.., row)| row).chain(entries);
+        let entries = self.entries.values().filter(|state| state.started);
+        let removals = steps.map(|(.., state)| state).chain(entries);
         let earlier = self.removed_before_resume.iter().copied();
-        rows.filter_map(|row| parse_id_field(&row.args)).chain(earlier)
+        removals.filter_map(|state| parse_id_field(&state.args)).chain(earlier)
     }
 
     /// The inventory members that the run removed, dropped in a rebuild, or tried to add.
     fn affected_members(&self) -> BTreeSet<&MemberName> {
         let mut names: BTreeSet<&str> = BTreeSet::new();
-        let changes_list = |call: &ActionCall| {
+        let adds_or_removes_member = |call: &ActionCall| {
             adds_member(call)
                 || (call.traits.changes == ChangeScope::Membership && call.traits.is_final)
         };
         if self.built.is_some() && self.past_return.is_some() {
-            let choices = self.started_actions().filter(|(_, call, _)| call.traits.chooses);
-            let others = choices.filter_map(|(.., row)| row.output()?["others"].as_array());
+            let survivor_choices = self.started_actions().filter(|(_, call, _)| call.traits.chooses);
+            let others = survivor_choices.filter_map(|(.., state)| state.output()?["others"].as_array());
             names.extend(others.flatten().filter_map(Json::as_str));
-        } else if self.started_actions().any(|(_, call, _)| changes_list(call)) {
-            for (path, call, row) in self.started_actions() {
+        } else if self.started_actions().any(|(_, call, _)| adds_or_removes_member(call)) {
+            for (path, call, state) in self.started_actions() {
                 if call.traits.changes.affects_cluster() {
-                    names.extend(call.traits.member_argument(&row.args));
+                    names.extend(call.traits.member_argument(&state.args));
                     names.extend(path.segs().iter().filter_map(|seg| seg.item.as_deref()));
                 }
             }
@@ -95,9 +95,9 @@ impl Run {
     }
 
     fn started_actions(&self) -> impl Iterator<Item = (&Path, &ActionCall, &StepRun)> {
-        self.steps.iter().filter(|(_, row)| row.started).filter_map(|(path, row)| {
+        self.steps.iter().filter(|(_, state)| state.started).filter_map(|(path, state)| {
             let StepKind::Action(call) = &self.plan.step(path)?.kind else { return None };
-            Some((path, call, row))
+            Some((path, call, state))
         })
     }
 }

@@ -24,7 +24,7 @@ pub struct DisruptedNode {
     pub run: RunId,
     /// The node's UID, which tells it from a replacement with the same name.
     pub uid: Arc<str>,
-    /// The node's host, which tells its taints while the API server is down.
+    /// The node's host, by which `taints` is looked up while the nodes cannot be read from the API server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
     /// The node's zone.

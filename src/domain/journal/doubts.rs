@@ -1,5 +1,7 @@
 //! The doubts about a cluster's history, and the backups that they protect.
 //!
+//! A *doubt* is a finding that etcd serves data that does not continue the revisions that quorate saw before.
+//!
 //! A doubt ends in one of three ways: an operator accepts the new history, quorate rebuilds or restores the cluster, or
 //! the former history serves again. The first two give up that history, and leave a loss record.
 

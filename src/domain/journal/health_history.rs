@@ -15,6 +15,7 @@ const PERIODS_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnhealthyPeriod {
     /// The component.
+    #[deprecated(note = "RENAME component")]
     pub part: ClusterComponent,
     /// The name of the verdict, such as `degraded`.
     pub verdict: String,

@@ -16,23 +16,23 @@ use crate::{
     rules::action::RetainedFileKind,
 };
 
-/// The directories in which a run stores files of the kind `keeps` for one member. No other run uses them.
+/// The directories in which a run stores files of this kind for one member. No other run uses them.
 pub fn retained_data_dirs(
     cluster: &Cluster,
     member: &Member,
     run: RunId,
-    keeps: RetainedFileKind,
+    kind: RetainedFileKind,
 ) -> Vec<PathBuf> {
     let run = run.to_string();
-    match keeps {
+    match kind {
         RetainedFileKind::Copy => {
             vec![cluster.etcd.backups.dir.join(run).join(member.name.as_str())]
         }
         RetainedFileKind::Data => {
             let data = member.data_dir.as_path();
             let wal = member.wal_dir.as_ref().filter(|dir| !dir.starts_with(data.join("member")));
-            let beside = wal.and_then(|dir| dir.parent()).filter(|dir| *dir != data);
-            std::iter::once(data).chain(beside).map(|dir| dir.join(".quorate").join(&run)).collect()
+            let wal_parent = wal.and_then(|dir| dir.parent()).filter(|dir| *dir != data);
+            std::iter::once(data).chain(wal_parent).map(|dir| dir.join(".quorate").join(&run)).collect()
         }
     }
 }
@@ -130,8 +130,10 @@ pub struct RetainedRunFiles {
     #[serde(rename = "worth")]
     pub class: RetentionClass,
     /// The requester and reason of the last removal request.
+    #[deprecated(note = "RENAME removal_request")]
     pub ordered: Option<(String, String)>,
     /// When and why that removal stopped, if it did not finish.
+    #[deprecated(note = "RENAME removal_stopped")]
     pub stopped: Option<(Time, String)>,
 }
 
@@ -144,16 +146,16 @@ impl RetainedRunFiles {
     ) -> Option<Self> {
         let before = before.cloned();
         Some(match event.clone() {
-            RetainedFilesEvent::Noted { members: aside, class: worth } => {
-                Self { members: aside, class: worth, ordered: None, stopped: None }
+            RetainedFilesEvent::Noted { members, class } => {
+                Self { members, class, ordered: None, stopped: None }
             }
             RetainedFilesEvent::Ordered { by, reason } => {
                 Self { ordered: Some((by, reason)), stopped: None, ..before? }
             }
             RetainedFilesEvent::Removed { member, .. } => {
-                let mut kept = before?;
-                kept.members.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
-                kept
+                let mut files = before?;
+                files.members.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
+                files
             }
             RetainedFilesEvent::Stopped { why } => Self { stopped: Some((at, why)), ..before? },
         })

@@ -90,8 +90,8 @@ pub(crate) fn data_reading<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Reading<DataDirReading>, D::Error> {
     let mut reading = Reading::<DataDirReading>::deserialize(from)?;
-    let says_so = reading.detail().is_some_and(|text| text.starts_with("another member's data"));
-    reading.is_foreign_data |= says_so;
+    let reports_foreign_data = reading.detail().is_some_and(|text| text.starts_with("another member's data"));
+    reading.is_foreign_data |= reports_foreign_data;
     Ok(reading)
 }
 

@@ -91,7 +91,7 @@ pub enum Record {
     LossAcknowledged(LossAcknowledgedRecord),
     /// An operator attested that a member is permanently lost.
     Attested(AttestedRecord),
-    /// An attestation ended before it expired.
+    /// An attestation ended before it expired. "Word" is the stored name for an attestation.
     WordEnded(AttestationEnded),
     /// An operator paused the cluster.
     Paused(Paused),

@@ -59,6 +59,7 @@ pub struct PlaybookRunHistory {
     #[serde(rename = "figures")]
     pub measurements: RunMeasurements,
     /// The name of the step at which the last run failed.
+    #[deprecated(note = "RENAME failed_step")]
     pub failed_at: Option<String>,
     /// The newest backup, if its upload has yet to succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,10 +81,10 @@ impl PlaybookRunHistory {
             }
             Outcome::Cancelled => {} // A cancelled run is not a failure.
             Outcome::Failed | Outcome::Undone | Outcome::Parked => {
-                let broken = run.steps.iter().filter(|(_, row)| row.stage.is_broken());
-                // Report the failed step that started last. If an `expect` step failed because an action did, this
-                // picks the action, which is more informative.
-                let last = broken.max_by_key(|(_, row)| (row.started, row.at, row.order));
+                let broken = run.steps.iter().filter(|(_, state)| state.stage.is_broken());
+                // Report the latest failed step, preferring one whose action started. If an `expect` step failed
+                // because an action did, this picks the action, which is more informative.
+                let last = broken.max_by_key(|(_, state)| (state.started, state.at, state.order));
                 let step = last.and_then(|(path, _)| run.plan.step(path));
                 self.failed_at = Some(step.map_or("verify", |step| &step.name).to_owned());
                 self.record_failed_uploads(run);
@@ -92,10 +93,10 @@ impl PlaybookRunHistory {
     }
 
     fn record_failed_uploads(&mut self, run: &Run) {
-        let failed = run.steps.iter().filter_map(|(path, row)| {
+        let failed = run.steps.iter().filter_map(|(path, state)| {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-            let StepStatus::Failed { failure, .. } = &row.stage else { return None };
-            let member = row.args["member"]
+            let StepStatus::Failed { failure, .. } = &state.stage else { return None };
+            let member = state.args["member"]
                 .as_str()
                 .filter(|_| call.traits.backup_role == Some(BackupRole::Upload))?;
             Some((MemberName::from(member), failure.kind))
@@ -132,10 +133,10 @@ impl PlaybookRunHistory {
         if self.pending_upload.is_some() {
             return self.ended_at.after((every / UPLOAD_RETRIES_MIN).min(RETRY_DELAY_MAX));
         }
-        let good = self.succeeded_at.filter(|at| history_began.is_none_or(|began| began <= *at));
+        let last_success = self.succeeded_at.filter(|at| history_began.is_none_or(|began| began <= *at));
         // Always leave a gap between runs, so that other waiting work can start.
-        let again = self.ended_at.after(every.min(RETRY_DELAY_MAX));
-        good.map_or(again, |at| at.after(every).max(again))
+        let earliest = self.ended_at.after(every.min(RETRY_DELAY_MAX));
+        last_success.map_or(earliest, |at| at.after(every).max(earliest))
     }
 }
 
@@ -146,9 +147,9 @@ fn retried_upload(run: &Run) -> Option<&PendingUpload> {
 }
 
 fn run_measurements(run: &Run) -> RunMeasurements {
-    let measured = run.steps.iter().filter_map(|(path, row)| {
+    let measured = run.steps.iter().filter_map(|(path, state)| {
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-        RunMeasurements::deserialize(row.output().filter(|_| call.traits.measures)?).ok()
+        RunMeasurements::deserialize(state.output().filter(|_| call.traits.measures)?).ok()
     });
     measured.fold(RunMeasurements::default(), |all, one| RunMeasurements {
         backup_bytes: all.backup_bytes.max(one.backup_bytes),

@@ -50,6 +50,7 @@ pub struct Snapshot {
     /// The time of the last record that the snapshot covers.
     pub at: Time,
     /// The sorted positions of the records that must still be replayed, for incidents and runs that are not final.
+    #[deprecated(note = "RENAME replay_positions")]
     pub open: Vec<u64>,
     incidents: Vec<Incident>,
     runs: Vec<Summary>,
@@ -65,6 +66,7 @@ pub struct Snapshot {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[deprecated(note = "RENAME retained_files")]
     kept: Vec<(RunId, RetainedRunFiles)>,
     #[serde(default, skip_serializing_if = "Disruptions::is_empty")]
     disruptions: Disruptions,
@@ -110,21 +112,21 @@ pub struct SummarizedIds {
 impl Snapshot {
     /// Takes a snapshot of `state`, whose last record was written at `at`.
     pub fn capture(state: &ClusterState, at: Time) -> Self {
-        let (over, open): (Vec<&Incident>, Vec<_>) =
+        let (final_incidents, open): (Vec<&Incident>, Vec<_>) =
             state.incidents.values().partition(|incident| state.is_incident_final(incident));
-        let (ended, under_way): (Vec<&Run>, Vec<_>) =
+        let (final_runs, open_runs): (Vec<&Run>, Vec<_>) =
             state.runs.values().partition(|run| state.is_run_final(run));
-        let mut places: Vec<u64> =
+        let mut positions: Vec<u64> =
             open.iter().flat_map(|incident| &incident.places).copied().collect();
-        places.extend(under_way.iter().flat_map(|run| &run.places));
-        places.sort_unstable();
+        positions.extend(open_runs.iter().flat_map(|run| &run.places));
+        positions.sort_unstable();
         Self {
             ver: SNAPSHOT_VERSION,
             at,
-            open: places,
-            incidents: over.into_iter().map(Incident::to_summary).collect(),
-            runs: ended.into_iter().map(Summary::from).collect(),
-            ledgers: state.ledgers.iter().map(|(of, row)| (of.clone(), row.clone())).collect(),
+            open: positions,
+            incidents: final_incidents.into_iter().map(Incident::to_summary).collect(),
+            runs: final_runs.into_iter().map(Summary::from).collect(),
+            ledgers: state.ledgers.iter().map(|(subject, ledger)| (subject.clone(), ledger.clone())).collect(),
             losses: state.losses.values().cloned().collect(),
             attested: state.attested.clone(),
             paused: state.paused.clone(),
@@ -133,7 +135,7 @@ impl Snapshot {
             health: state
                 .health
                 .iter()
-                .map(|(part, unhealthy)| (part.clone(), unhealthy.clone()))
+                .map(|(component, unhealthy)| (component.clone(), unhealthy.clone()))
                 .collect(),
             routines: state.routines.clone(),
             kept: state.retained_files.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
@@ -149,11 +151,11 @@ impl Snapshot {
 
     /// The incidents and runs in this snapshot that `state` still holds in full.
     pub fn newly_summarized(&self, state: &ClusterState) -> SummarizedIds {
-        let whole = |id: &IncidentId| state.incidents.get(id).is_some_and(|one| !one.is_summary());
-        let whole_run = |id: &RunId| state.runs.get(id).is_some_and(|one| !one.is_summary());
+        let is_full_incident = |id: &IncidentId| state.incidents.get(id).is_some_and(|one| !one.is_summary());
+        let is_full_run = |id: &RunId| state.runs.get(id).is_some_and(|one| !one.is_summary());
         SummarizedIds {
-            incidents: self.incidents.iter().map(|one| one.id).filter(whole).collect(),
-            runs: self.runs.iter().map(Summary::id).filter(whole_run).collect(),
+            incidents: self.incidents.iter().map(|one| one.id).filter(is_full_incident).collect(),
+            runs: self.runs.iter().map(Summary::id).filter(is_full_run).collect(),
         }
     }
 
@@ -181,44 +183,44 @@ impl Snapshot {
         }
     }
 
-    /// Rebuilds the cluster state. `open` is the state from replaying only the records at [`Snapshot::open`], and
-    /// `upto` is the position after the last covered record.
+    /// Rebuilds the cluster state. `state` is the result of replaying only the records at [`Snapshot::open`], and
+    /// `next_position` is the position after the last covered record.
     #[must_use]
-    pub fn restore(self, mut open: ClusterState, upto: u64) -> ClusterState {
+    pub fn restore(self, mut state: ClusterState, next_position: u64) -> ClusterState {
         for incident in self.incidents {
-            open.incidents.insert_mut(incident.id, incident);
+            state.incidents.insert_mut(incident.id, incident);
         }
-        for brief in self.runs {
-            open.runs.insert_mut(brief.id(), brief.into());
+        for summary in self.runs {
+            state.runs.insert_mut(summary.id(), summary.into());
         }
-        open.ledgers = self.ledgers.into_iter().collect();
-        open.losses = self.losses.into_iter().map(|loss| (loss.id, loss)).collect();
-        open.attested = self.attested;
-        open.paused = self.paused;
-        open.follow_ups = self.follow_ups;
+        state.ledgers = self.ledgers.into_iter().collect();
+        state.losses = self.losses.into_iter().map(|loss| (loss.id, loss)).collect();
+        state.attested = self.attested;
+        state.paused = self.paused;
+        state.follow_ups = self.follow_ups;
         let findings = self.findings.into_iter();
-        open.findings = findings.map(|found| ((found.run, found.kind), found)).collect();
-        open.health = self.health.into_iter().collect();
-        open.health_history = if self.ver < HEALTH_HISTORY_VERSION {
+        state.findings = findings.map(|found| ((found.run, found.kind), found)).collect();
+        state.health = self.health.into_iter().collect();
+        state.health_history = if self.ver < HEALTH_HISTORY_VERSION {
             HealthHistory { periods: Vec::new(), incomplete_until: Some(self.at) }.into()
         } else {
             self.health_history.into()
         };
-        open.health_index = if self.ver < HEALTH_HISTORY_VERSION {
-            HealthRecordIndex::after_unindexed_records(!open.health.is_empty()).into()
+        state.health_index = if self.ver < HEALTH_HISTORY_VERSION {
+            HealthRecordIndex::after_unindexed_records(!state.health.is_empty()).into()
         } else {
             self.health_index.into()
         };
-        open.doubts = self.doubts.into();
-        open.routines = self.routines;
-        open.retained_files = self.kept.into_iter().collect();
-        open.disruptions = self.disruptions.into();
-        open.power_mappings = self.power_mappings.into();
-        open.boot_risks = self.boot_risks.into();
-        open.discovered = self.discovered.unwrap_or_default().into();
-        open.next = upto;
-        open.rebuild_closed_index();
-        open
+        state.doubts = self.doubts.into();
+        state.routines = self.routines;
+        state.retained_files = self.kept.into_iter().collect();
+        state.disruptions = self.disruptions.into();
+        state.power_mappings = self.power_mappings.into();
+        state.boot_risks = self.boot_risks.into();
+        state.discovered = self.discovered.unwrap_or_default().into();
+        state.next = next_position;
+        state.rebuild_closed_index();
+        state
     }
 }
 

@@ -9,7 +9,7 @@ use crate::base::time::Time;
 /// itself. It is not a condition of the node.
 pub const FLAPPING: &str = "ReadinessFlapping";
 
-/// The conditions that are problems while they have their [`bad_status`], unless the cluster's table says otherwise.
+/// The conditions that call for a remedy by default. A cluster's [`ConditionTable`] can override them.
 pub const DEFAULT_REMEDIES: &[(&str, Remedy)] = &[
     ("AcceleratedHardwareReady", Remedy::Reboot),
     ("ContainerRuntimeReady", Remedy::Replace),
@@ -30,8 +30,9 @@ pub const DEFAULT_REMEDIES: &[(&str, Remedy)] = &[
     ("XfsShutdown", Remedy::Reboot),
 ];
 
-/// The status at which a condition is a problem by default: `False` for those of EKS's node monitoring agent, otherwise
-/// `True`.
+/// Whether a condition is, by default, a problem when its status is `True`. Those of EKS's node monitoring agent are
+/// problems when it is `False`.
+#[deprecated(note = "RENAME is_problem_when_true_by_default")]
 pub fn bad_status(name: &str) -> bool {
     !(name.ends_with("Ready") && DEFAULT_REMEDIES.iter().any(|(known, _)| *known == name))
 }
@@ -41,7 +42,8 @@ pub fn bad_status(name: &str) -> bool {
 pub struct NodeCondition {
     /// The condition's type, such as `DiskPressure`.
     pub name: Arc<str>,
-    /// The condition's status. `None` is `Unknown`.
+    /// Whether the status is `True`. `None` is `Unknown`.
+    #[deprecated(note = "RENAME is_true")]
     pub holds: Option<bool>,
     /// The machine-readable reason.
     pub reason: Arc<str>,
@@ -52,7 +54,7 @@ pub struct NodeCondition {
 impl NodeCondition {
     /// The status as Kubernetes writes it.
     pub fn status(&self) -> &'static str {
-        self.holds.map_or("Unknown", |holds| if holds { "True" } else { "False" })
+        self.holds.map_or("Unknown", |is_true| if is_true { "True" } else { "False" })
     }
 }
 
@@ -82,7 +84,8 @@ impl Remedy {
     }
 }
 
-/// A cluster's changes to [`DEFAULT_REMEDIES`]: for each condition, the status that is a problem, and its remedy.
+/// A cluster's changes to [`DEFAULT_REMEDIES`]: for each condition, whether it is a problem when `True` (or else when
+/// `False`), and its remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConditionTable(pub BTreeMap<String, (bool, Remedy)>);
 
@@ -101,8 +104,8 @@ impl ConditionTable {
         let reported = node.conditions.iter().filter_map(|one| Some((&*one.name, one.holds?)));
         let all = reported.chain(is_flapping.then_some((FLAPPING, true)));
         let mut problems: Vec<_> = all
-            .filter_map(|(name, holds)| {
-                Some((name, self.remedy(name, holds).filter(|one| *one != Remedy::Ignore)?))
+            .filter_map(|(name, is_true)| {
+                Some((name, self.remedy(name, is_true).filter(|one| *one != Remedy::Ignore)?))
             })
             .map(|(name, remedy)| NodeProblem { name: name.into(), remedy })
             .collect();
@@ -110,13 +113,13 @@ impl ConditionTable {
         problems
     }
 
-    fn remedy(&self, name: &str, holds: bool) -> Option<Remedy> {
+    fn remedy(&self, name: &str, is_true: bool) -> Option<Remedy> {
         let default = || {
             let (_, remedy) = DEFAULT_REMEDIES.iter().find(|(known, _)| *known == name)?;
             Some((bad_status(name), *remedy))
         };
-        let (bad, remedy) = self.0.get(name).copied().or_else(default)?;
-        (bad == holds).then_some(remedy)
+        let (is_problem_when_true, remedy) = self.0.get(name).copied().or_else(default)?;
+        (is_problem_when_true == is_true).then_some(remedy)
     }
 }
 

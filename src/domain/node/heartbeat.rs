@@ -20,9 +20,9 @@ struct LeaseRenewals {
     /// When the current value of `renewed` was first seen.
     since: Time,
     /// The earliest time at which the last renewal can have happened. `None` if no renewal was observed.
-    moved: Option<Time>,
-    /// The value of `moved` for the previous renewal.
-    former: Option<Time>,
+    renewed_after: Option<Time>,
+    /// The value of `renewed_after` for the previous renewal.
+    previous_renewed_after: Option<Time>,
     /// The lease duration.
     duration: Duration,
 }
@@ -53,17 +53,17 @@ impl Heartbeats {
         self.clear_if_stale(began);
         let before = std::mem::take(&mut self.renewals);
         let heartbeats = leases.iter().map(|lease| {
-            let Lease { renewed, duration: length, .. } = *lease;
+            let Lease { renewed, duration, .. } = *lease;
             let renewal = match before.get(&lease.node) {
                 Some(before) if before.renewed == renewed => {
-                    LeaseRenewals { duration: length, ..*before }
+                    LeaseRenewals { duration, ..*before }
                 }
                 before => LeaseRenewals {
                     renewed,
                     since: now,
-                    moved: before.map(|_| self.listed_at),
-                    former: before.and_then(|before| before.moved),
-                    duration: length,
+                    renewed_after: before.map(|_| self.listed_at),
+                    previous_renewed_after: before.and_then(|before| before.renewed_after),
+                    duration,
                 },
             };
             (lease.node.clone(), renewal)
@@ -91,7 +91,7 @@ impl Heartbeats {
         // Like the node controller, wait a quarter longer than the lease duration.
         let (unrenewed_for, limit) =
             (self.listed_at.since(renewal.since), renewal.duration * 5 / 4);
-        match renewal.moved {
+        match renewal.renewed_after {
             _ if unrenewed_for > limit => NodeLeaseState::Still(unrenewed_for),
             Some(_) => NodeLeaseState::Beats,
             None => NodeLeaseState::Unheard,
@@ -101,7 +101,7 @@ impl Heartbeats {
     /// A time after which the node's lease is known to have been renewed at least twice. `None` until two renewals have
     /// been observed.
     pub fn renewed_twice_since(&self, node: &NodeName) -> Option<Time> {
-        self.renewals.get(node)?.former
+        self.renewals.get(node)?.previous_renewed_after
     }
 }
 

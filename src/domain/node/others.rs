@@ -45,12 +45,12 @@ pub fn other_controller_activity(node: &Node) -> Option<&'static str> {
     let is_marked = |key: &str, idle: &str| {
         node.marks.iter().any(|(name, value)| &**name == key && &**value != idle)
     };
-    let taint = CONTROLLER_TAINTS.iter().find(|(key, _)| has_taint(key)).map(|(_, who)| *who);
+    let taint = CONTROLLER_TAINTS.iter().find(|(key, _)| has_taint(key)).map(|(_, activity)| *activity);
     let mark = || CONTROLLER_ANNOTATIONS.iter().find(|(key, idle, _)| is_marked(key, idle));
     let [current, desired] = MACHINE_CONFIG_ANNOTATIONS
         .map(|key| node.marks.iter().find(|(name, _)| &**name == key).map(|(_, value)| value));
-    let is_due = current.zip(desired).is_some_and(|(current, desired)| current != desired);
+    let is_config_update_due = current.zip(desired).is_some_and(|(current, desired)| current != desired);
     taint
-        .or_else(|| mark().map(|(_, _, who)| *who))
-        .or(is_due.then_some(MACHINE_CONFIG_UPDATE_REASON))
+        .or_else(|| mark().map(|(_, _, activity)| *activity))
+        .or(is_config_update_due.then_some(MACHINE_CONFIG_UPDATE_REASON))
 }

@@ -18,43 +18,43 @@ pub fn match_nodes_to_hosts<'a>(
     nodes: &Nodes,
     hosts: impl Iterator<Item = HostIdentifiers<'a>> + Clone,
 ) -> BTreeMap<NodeName, HostName> {
-    let machines =
+    let host_by_machine_id =
         index_unique(hosts.clone().filter_map(|(name, machine, ..)| Some((machine?, name))));
-    let providers = index_unique(hosts.clone().filter_map(|(name, .., id)| Some((id?, name))));
-    let provided = index_unique(
+    let host_by_provider_id = index_unique(hosts.clone().filter_map(|(name, .., id)| Some((id?, name))));
+    let node_by_provider_id = index_unique(
         nodes.iter().filter_map(|(name, node)| Some((node.provider_id.as_deref()?, name))),
     );
-    let addresses = index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
-    let same_machine =
+    let host_by_address = index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
+    let node_by_machine_id =
         index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine?, name))));
     // Match by an address only if exactly one node has it: a machine that rejoined under a new name shares its address
     // with its old node object.
     let pairs = nodes
         .iter()
         .flat_map(|(name, node)| node.addresses.iter().map(move |address| (&**address, name)));
-    let by_place = index_unique(pairs.collect::<BTreeSet<_>>().into_iter());
+    let node_by_address = index_unique(pairs.collect::<BTreeSet<_>>().into_iter());
     let by_machine = |name: &NodeName| {
         let machine = nodes
             .get(name)?
             .machine
-            .filter(|machine| same_machine.get(machine) == Some(&Some(name)));
-        *machines.get(&machine?)?
+            .filter(|machine| node_by_machine_id.get(machine) == Some(&Some(name)));
+        *host_by_machine_id.get(&machine?)?
     };
     let found = nodes.iter().filter_map(|(name, node)| {
-        let id = node.provider_id.as_deref().filter(|id| provided.get(id) == Some(&Some(name)));
-        let by_provider = id.and_then(|id| *providers.get(id)?);
-        let own = node.addresses.iter().filter(|at| by_place.get(&***at) == Some(&Some(name)));
-        let mut at = own.filter_map(|address| *addresses.get(&**address)?);
-        Some((name.clone(), by_machine(name).or(by_provider).or_else(|| at.next())?.clone()))
+        let id = node.provider_id.as_deref().filter(|id| node_by_provider_id.get(id) == Some(&Some(name)));
+        let by_provider = id.and_then(|id| *host_by_provider_id.get(id)?);
+        let unique_addresses = node.addresses.iter().filter(|address| node_by_address.get(&***address) == Some(&Some(name)));
+        let mut by_address = unique_addresses.filter_map(|address| *host_by_address.get(&**address)?);
+        Some((name.clone(), by_machine(name).or(by_provider).or_else(|| by_address.next())?.clone()))
     });
     let mut found: BTreeMap<NodeName, HostName> = found.collect();
     // A kubelet can report any address. If several nodes map to one host, keep only a match by machine ID.
-    let claims = nodes.iter().filter_map(|(name, node)| {
-        let host = found.get(name).or_else(|| *machines.get(&node.machine?)?)?;
+    let claimed_hosts = nodes.iter().filter_map(|(name, node)| {
+        let host = found.get(name).or_else(|| *host_by_machine_id.get(&node.machine?)?)?;
         Some((host.clone(), ()))
     });
-    let claims = index_unique(claims);
-    found.retain(|name, host| by_machine(name).is_some() || claims.get(host) == Some(&Some(())));
+    let claimed_hosts = index_unique(claimed_hosts);
+    found.retain(|name, host| by_machine(name).is_some() || claimed_hosts.get(host) == Some(&Some(())));
     found
 }
 

@@ -185,8 +185,8 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// Whether an operator or another controller is handling the node. It may go down at any moment, even if it is
-    /// ready now.
+    /// Whether the node is excluded, cordoned (even by quorate), being deleted, or marked by another controller. It may
+    /// go down at any moment, even if it is ready now.
     pub fn is_handled_externally(&self) -> bool {
         self.has_own_cordon || self.is_claimed_by_others()
     }
@@ -201,13 +201,14 @@ impl NodeState {
     }
 
     /// Whether the kubelet has stopped reporting, even if the node is excluded from repairs.
+    #[deprecated(note = "RENAME is_kubelet_unresponsive")]
     pub(crate) fn is_silent(&self) -> bool {
-        let is_lost = || {
+        let has_stopped_reporting = || {
             let has_status = self.node.ready.as_ref().is_some_and(|ready| ready.holds.is_some());
             self.lease_fresh.map_or(!has_status, |is_fresh| !is_fresh)
         };
         self.verdict == NodeVerdict::Unreachable
-            || (self.verdict == NodeVerdict::Excluded && is_lost())
+            || (self.verdict == NodeVerdict::Excluded && has_stopped_reporting())
     }
 
     /// Whether it has a problem whose remedy is a reboot or a replacement.
@@ -287,7 +288,7 @@ pub(crate) fn judge(
     before: Option<&Judgement>,
     own_cordons: &BTreeSet<NodeName>,
 ) -> Judgement {
-    let unread: Option<Arc<str>> = inputs.read_error.map(Arc::from);
+    let stale_reason: Option<Arc<str>> = inputs.read_error.map(Arc::from);
     let nodes = inputs.nodes.iter().map(|(name, node)| {
         let last = before.and_then(|before| before.nodes.get(name));
         let last = last.filter(|last| last.node.uid == node.uid);
@@ -295,16 +296,16 @@ pub(crate) fn judge(
         let was_ready = last.is_some_and(|last| last.was_ready);
         let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), inputs.now);
         let has_own_cordon = node.cordoned && own_cordons.contains(name);
-        let (verdict, why) = match &unread {
+        let (verdict, why) = match &stale_reason {
             Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unread(why.clone())),
             None => {
                 assess_node(node, lease_state, (was_ready, has_own_cordon, shutdown_at), inputs)
             }
         };
-        let was_ill = last.is_some_and(|last| {
+        let was_unhealthy = last.is_some_and(|last| {
             matches!(last.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
         });
-        let recovered_at = (was_ill && verdict == NodeVerdict::Ready).then_some(inputs.now);
+        let recovered_at = (was_unhealthy && verdict == NodeVerdict::Ready).then_some(inputs.now);
         let same_boot = last.filter(|last| last.node.boot_id == node.boot_id);
         let earlier = same_boot.map_or([None; 2], |last| last.recoveries);
         let state = NodeState {
@@ -323,7 +324,7 @@ pub(crate) fn judge(
                 .map_or(inputs.now, |last| last.since),
             was_ready: was_ready || verdict == NodeVerdict::Ready,
             lease_fresh: match lease_state {
-                _ if unread.is_some() => None,
+                _ if stale_reason.is_some() => None,
                 NodeLeaseState::Beats => Some(true),
                 NodeLeaseState::Still(_) => Some(false),
                 // A kubelet that never reported has no lease to renew.
@@ -333,14 +334,14 @@ pub(crate) fn judge(
             renewed_twice_since: inputs
                 .heartbeats
                 .renewed_twice_since(name)
-                .filter(|_| unread.is_none()),
+                .filter(|_| stale_reason.is_none()),
             host: inputs.hosts.get(name).cloned(),
             node: node.clone(),
         };
         (name.clone(), state)
     });
     let mut judgement =
-        Judgement { nodes: nodes.collect(), read_error: unread, shared_cause: None };
+        Judgement { nodes: nodes.collect(), read_error: stale_reason, shared_cause: None };
     judgement.mark_shared_fault();
     judgement
 }
@@ -360,17 +361,17 @@ fn assess_node(
     inputs: &NodeVerdictInputs<'_>,
 ) -> (NodeVerdict, NodeVerdictReason) {
     let ready = node.ready.as_ref();
-    let holds = ready.and_then(|ready| ready.holds);
-    let (verdict, why) = match (lease_state, holds) {
+    let is_ready = ready.and_then(|ready| ready.holds);
+    let (verdict, why) = match (lease_state, is_ready) {
         (NodeLeaseState::Unheard, _) if !inputs.is_settled => {
             return (NodeVerdict::Unknown, NodeVerdictReason::Settles);
         }
         (NodeLeaseState::Still(span), _) => {
             // The span counts from when this process first read the lease.
-            let ready = node.conditions.iter().find(|it| &*it.name == "Ready" && holds.is_none());
+            let ready = node.conditions.iter().find(|it| &*it.name == "Ready" && is_ready.is_none());
             let lost_at = ready.and_then(|ready| ready.since);
             let span = lost_at.map_or(span, |at| span.max(inputs.now.since(at)));
-            (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, holds == Some(true)))
+            (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, is_ready == Some(true)))
         }
         (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(true)) => {
             return (NodeVerdict::Ready, NodeVerdictReason::Ready);
@@ -402,8 +403,8 @@ fn exclusion_reason(node: &Node, was_ready: bool, now: Time) -> Option<NodeVerdi
     if node.deleting {
         return Some(NodeVerdictReason::Deleting);
     }
-    if let Some(who) = others::other_controller_activity(node) {
-        return Some(NodeVerdictReason::AtWork(who));
+    if let Some(activity) = others::other_controller_activity(node) {
+        return Some(NodeVerdictReason::AtWork(activity));
     }
     if node.cordoned {
         return Some(NodeVerdictReason::Cordoned);
@@ -412,14 +413,14 @@ fn exclusion_reason(node: &Node, was_ready: bool, now: Time) -> Option<NodeVerdi
 }
 
 impl Judgement {
-    /// Whether an operator or another controller is handling this host's node. False while the nodes cannot be read.
+    /// Whether [`NodeState::is_handled_externally`] holds for this host's node. False while the nodes cannot be read.
     pub fn is_host_handled_externally(&self, host: &HostName) -> bool {
-        let is_kept =
+        let is_handled =
             |node: &NodeState| node.host.as_ref() == Some(host) && node.is_handled_externally();
-        self.read_error.is_none() && self.nodes.values().any(is_kept)
+        self.read_error.is_none() && self.nodes.values().any(is_handled)
     }
 
-    /// Looks up the problems of every node that is reporting. A silent node's conditions are stale.
+    /// Looks up the problems of every `ready` or `not_ready` node. An unreachable node's conditions are stale.
     pub(crate) fn find_problems(&mut self, table: &ConditionTable, now: Time) {
         let reporting = self
             .nodes
@@ -443,21 +444,21 @@ impl Judgement {
 
     /// If many nodes are unreachable at once, gives them all one reason, because the cause is probably shared.
     fn mark_shared_fault(&mut self) {
-        let is_lost = |state: &&mut NodeState| state.verdict == NodeVerdict::Unreachable;
+        let is_unreachable = |state: &&mut NodeState| state.verdict == NodeVerdict::Unreachable;
         let excluded = self.nodes.values().filter(|state| state.verdict == NodeVerdict::Excluded);
         let all = self.nodes.len() - excluded.count();
-        let mut lost: Vec<&mut NodeState> = self.nodes.values_mut().filter(is_lost).collect();
-        if lost.len() < SHARED_FAULT_MIN_NODES || lost.len() * 100 < all * SHARED_FAULT_MIN_PERCENT
+        let mut unreachable: Vec<&mut NodeState> = self.nodes.values_mut().filter(is_unreachable).collect();
+        if unreachable.len() < SHARED_FAULT_MIN_NODES || unreachable.len() * 100 < all * SHARED_FAULT_MIN_PERCENT
         {
             return;
         }
         let text: Arc<str> = format!(
             "{} of {all} nodes are unreachable at once while the API server responds; first check the kubelets' \
              connection to the API server (load balancer, network, certificates)",
-            lost.len()
+            unreachable.len()
         )
         .into();
-        for state in &mut lost {
+        for state in &mut unreachable {
             state.why = NodeVerdictReason::Together(text.clone());
         }
         self.shared_cause = Some(text);

@@ -47,7 +47,7 @@ impl Run {
             RunEvent::CallStarted { step, params } => {
                 self.calls.insert(step.clone(), params.clone());
             }
-            RunEvent::StepSkipped { step } => self.set_step_stage(step, StepStatus::Skipped, at),
+            RunEvent::StepSkipped { step } => self.set_step_status(step, StepStatus::Skipped, at),
             RunEvent::StepStarted { step, attempt, args, before, quiesced, irreversible, loss } => {
                 self.begin_step(step, *attempt, (args, before), at);
                 self.record_quiesced_member(quiesced.as_ref());
@@ -61,11 +61,11 @@ impl Run {
             }
             RunEvent::StepFailed { step, failure, last } => {
                 self.close_approval_request(step, at);
-                self.set_step_stage(step, failed_stage(failure, *last), at);
+                self.set_step_status(step, failed_status(failure, *last), at);
             }
             RunEvent::StepDisproved { step, .. } => self.mark_step_disproved(step, at),
             RunEvent::StepDoubted { step, why } => {
-                self.set_step_stage(step, doubted_stage(why), at);
+                self.set_step_status(step, doubted_status(why), at);
             }
             RunEvent::EntryStarted { entry, attempt, args, before } => {
                 self.begin_entry(entry, *attempt, (args, before), at);
@@ -74,13 +74,13 @@ impl Run {
                 self.mark_entry_done(entry, *changed, released.as_ref(), at);
             }
             RunEvent::EntrySkipped { entry, .. } => {
-                self.set_entry_stage(entry, StepStatus::Skipped, at);
+                self.set_entry_status(entry, StepStatus::Skipped, at);
             }
             RunEvent::EntryFailed { entry, failure, last } => {
-                self.set_entry_stage(entry, failed_stage(failure, *last), at);
+                self.set_entry_status(entry, failed_status(failure, *last), at);
             }
             RunEvent::EntryDoubted { entry, why } => {
-                self.set_entry_stage(entry, doubted_stage(why), at);
+                self.set_entry_status(entry, doubted_status(why), at);
             }
             RunEvent::ApprovalAsked { step, ask } => self.open_approval_request(step, ask, at),
             RunEvent::Approved { by, reason, digest, max_loss } => {
@@ -109,9 +109,9 @@ impl Run {
     /// Marks a step as done. If an earlier attempt may have taken effect, the step counts as `changed` even if this
     /// attempt found nothing to do. Read-only steps are exempt.
     fn mark_step_done(&mut self, step: &Path, output: &Json, changed: bool, at: Time) {
-        let in_doubt = self.steps.get(step).is_some_and(|row| row.in_doubt);
-        let changed = changed || (in_doubt && !self.only_reads(step));
-        self.set_step_stage(step, StepStatus::Done { output: output.clone(), changed }, at);
+        let earlier_attempt_may_have_acted = self.steps.get(step).is_some_and(|state| state.in_doubt);
+        let changed = changed || (earlier_attempt_may_have_acted && !self.only_reads(step));
+        self.set_step_status(step, StepStatus::Done { output: output.clone(), changed }, at);
     }
 
     /// Stores the readings of a member that the run is about to stop, mask or move. If a step has done so before, the
@@ -123,8 +123,8 @@ impl Run {
     }
 
     fn mark_step_disproved(&mut self, step: &Path, at: Time) {
-        self.set_step_stage(step, StepStatus::Disproved, at);
-        self.set_point_of_no_return(step, false);
+        self.set_step_status(step, StepStatus::Disproved, at);
+        self.set_point_of_no_return(step, /* has_started */ false);
         self.forget_quiesced_member(self.member_left_untouched(step).as_ref());
     }
 
@@ -133,13 +133,13 @@ impl Run {
     /// Otherwise it could act on them and stop a member that has recovered since.
     fn member_left_untouched(&self, step: &Path) -> Option<MemberName> {
         let member = self.plan.step(step)?.kind.target_member(&self.steps.get(step)?.args)?;
-        let may_have_touched = |(path, row): (&Path, &StepRun)| {
+        let may_have_touched = |(path, state): (&Path, &StepRun)| {
             let Some(kind @ StepKind::Action(call)) = self.plan.step(path).map(|step| &step.kind)
             else {
                 return false;
             };
-            let did_nothing = row.stage == StepStatus::Disproved && !row.in_doubt;
-            call.traits.quiesces && kind.target_member(&row.args) == Some(member) && !did_nothing
+            let did_nothing = state.stage == StepStatus::Disproved && !state.in_doubt;
+            call.traits.quiesces && kind.target_member(&state.args) == Some(member) && !did_nothing
         };
         (!self.steps.iter().any(may_have_touched)).then(|| member.into())
     }
@@ -150,11 +150,11 @@ impl Run {
         }
     }
 
-    fn open_approval_request(&mut self, step: &Path, ask: &ApprovalRequest, at: Time) {
+    fn open_approval_request(&mut self, step: &Path, request: &ApprovalRequest, at: Time) {
         self.steps.remove_mut(step); // an attempt that failed before the request is not an answer to it
         let is_renewal =
-            self.asked_at.is_some() && self.ask.as_ref().is_some_and(|(asked, _)| asked == step);
-        self.ask = Some((step.clone(), ask.clone()));
+            self.asked_at.is_some() && self.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step);
+        self.ask = Some((step.clone(), request.clone()));
         (self.approval, self.denied) = (None, None);
         if is_renewal {
             self.end_approval_wait(at);
@@ -194,15 +194,15 @@ impl Run {
 
     /// Closes the approval request of a step that failed while it waited for an answer.
     fn close_approval_request(&mut self, step: &Path, at: Time) {
-        if self.ask.as_ref().is_some_and(|(asked, _)| asked == step) {
+        if self.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step) {
             self.end_approval_wait(at);
         }
     }
 
     fn end_approval_wait(&mut self, at: Time) {
-        if let Some(asked) = self.asked_at.take() {
-            self.waited += at.since(asked);
-            self.approval_waited += at.since(asked);
+        if let Some(open_since) = self.asked_at.take() {
+            self.waited += at.since(open_since);
+            self.approval_waited += at.since(open_since);
         }
     }
 
@@ -215,47 +215,47 @@ impl Run {
 
     /// Records whether `step` is a point of no return that has started, and updates `past_return`. A loop can have
     /// several such steps, and the earliest one rules out a rollback.
-    fn set_point_of_no_return(&mut self, step: &Path, passed: bool) {
-        if let Some(row) = self.steps.get_mut(step) {
-            row.irreversible = passed;
+    fn set_point_of_no_return(&mut self, step: &Path, has_started: bool) {
+        if let Some(state) = self.steps.get_mut(step) {
+            state.irreversible = has_started;
         }
-        let passed = self.steps.iter().filter(|(_, row)| row.irreversible);
-        let first = passed.min_by_key(|(_, row)| row.order);
+        let passed = self.steps.iter().filter(|(_, state)| state.irreversible);
+        let first = passed.min_by_key(|(_, state)| state.order);
         self.past_return = first.map(|(path, _)| path.clone());
     }
 
-    fn begin_step(&mut self, step: &Path, attempt: u32, read: (&Json, &Json), at: Time) {
+    fn begin_step(&mut self, step: &Path, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
         let order = self.next_order;
-        let mut row = self.steps.get(step).cloned().unwrap_or_else(|| StepRun::new(at, order));
-        row.in_doubt |= row.started && matches!(row.stage, StepStatus::Failed { .. });
-        self.next_order += usize::from(row.begin_attempt(attempt, order, read, at));
-        self.steps.insert_mut(step.clone(), row);
+        let mut state = self.steps.get(step).cloned().unwrap_or_else(|| StepRun::new(at, order));
+        state.in_doubt |= state.started && matches!(state.stage, StepStatus::Failed { .. });
+        self.next_order += usize::from(state.begin_attempt(attempt, order, args_and_before, at));
+        self.steps.insert_mut(step.clone(), state);
     }
 
-    fn begin_entry(&mut self, entry: &EntryKey, attempt: u32, read: (&Json, &Json), at: Time) {
+    fn begin_entry(&mut self, entry: &EntryKey, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
         let order = self.entries.len();
-        let row = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
-        row.begin_attempt(attempt, order, read, at);
+        let state = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        state.begin_attempt(attempt, order, args_and_before, at);
     }
 
-    fn set_step_stage(&mut self, step: &Path, stage: StepStatus, at: Time) {
-        let (order, goes_back) = (self.next_order, self.unwind.is_some());
-        let mut row = self.steps.get(step).cloned().unwrap_or_else(|| {
+    fn set_step_status(&mut self, step: &Path, status: StepStatus, at: Time) {
+        let (order, is_unwinding) = (self.next_order, self.unwind.is_some());
+        let mut state = self.steps.get(step).cloned().unwrap_or_else(|| {
             self.next_order += 1;
             StepRun::new(at, order)
         });
-        row.asked |= goes_back;
+        state.asked |= is_unwinding;
         // During a rollback, quorate checks whether a step took effect. If that leaves the step's status unchanged,
         // keep the original time.
-        let at = if goes_back && row.stage == stage { row.at } else { at };
-        row.end_attempt(stage, at, goes_back);
-        self.steps.insert_mut(step.clone(), row);
+        let at = if is_unwinding && state.stage == status { state.at } else { at };
+        state.end_attempt(status, at, is_unwinding);
+        self.steps.insert_mut(step.clone(), state);
     }
 
-    fn set_entry_stage(&mut self, entry: &EntryKey, stage: StepStatus, at: Time) {
+    fn set_entry_status(&mut self, entry: &EntryKey, status: StepStatus, at: Time) {
         let order = self.entries.len();
-        let row = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
-        row.end_attempt(stage, at, false);
+        let state = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        state.end_attempt(status, at, /* is_rollback_check */ false);
     }
 
     fn mark_entry_done(
@@ -265,7 +265,7 @@ impl Run {
         released: Option<&MemberName>,
         at: Time,
     ) {
-        self.set_entry_stage(entry, StepStatus::Done { output: Json::Null, changed }, at);
+        self.set_entry_status(entry, StepStatus::Done { output: Json::Null, changed }, at);
         self.forget_quiesced_member(released);
     }
 
@@ -285,14 +285,14 @@ impl Run {
     }
 
     /// Resumes a parked run and resets its timeout.
-    fn resume_parked(&mut self, retry: &[Path], places: Option<&String>, at: Time) {
+    fn resume_parked(&mut self, retry: &[Path], new_locations_digest: Option<&String>, at: Time) {
         // Schema 1 did not record which steps a resume retries.
-        let derived =
+        let legacy_retry =
             (self.plan.is_legacy && retry.is_empty()).then(|| resume::paths_to_retry(self));
-        let retry = derived.as_deref().unwrap_or(retry);
-        if places.is_some() {
+        let retry = legacy_retry.as_deref().unwrap_or(retry);
+        if new_locations_digest.is_some() {
             let plan = Arc::make_mut(&mut self.plan);
-            (plan.places, plan.is_legacy) = (places.cloned(), false);
+            (plan.places, plan.is_legacy) = (new_locations_digest.cloned(), false);
         }
         self.parked = None;
         self.unverified = None;
@@ -304,11 +304,11 @@ impl Run {
     }
 }
 
-fn failed_stage(failure: &Failure, last: bool) -> StepStatus {
+fn failed_status(failure: &Failure, last: bool) -> StepStatus {
     StepStatus::Failed { failure: failure.clone(), last }
 }
 
-fn doubted_stage(why: &str) -> StepStatus {
+fn doubted_status(why: &str) -> StepStatus {
     StepStatus::Doubted { why: why.to_owned() }
 }
 
@@ -337,20 +337,20 @@ impl StepRun {
     }
 
     /// Ends an attempt. If it failed before its action started, it has not been counted yet, so `attempts` is increased
-    /// here. The exception is `is_answer`: the failure then comes from a rollback's check of whether the step took
-    /// effect, which is not an attempt.
-    fn end_attempt(&mut self, stage: StepStatus, at: Time, is_answer: bool) {
-        let unstarted = self.attempts == 0 || self.stage != StepStatus::Started;
+    /// here. The exception is `is_rollback_check`: the failure then comes from a rollback's check of whether the
+    /// step took effect, which is not an attempt.
+    fn end_attempt(&mut self, status: StepStatus, at: Time, is_rollback_check: bool) {
+        let action_never_started = self.attempts == 0 || self.stage != StepStatus::Started;
         // An attempt that was refused is disproved first, and then fails.
         let is_refusal = self.stage == StepStatus::Disproved
-            && matches!(stage, StepStatus::Failed { last: true, .. });
-        if matches!(stage, StepStatus::Failed { .. }) && unstarted && !is_answer && !is_refusal {
+            && matches!(status, StepStatus::Failed { last: true, .. });
+        if matches!(status, StepStatus::Failed { .. }) && action_never_started && !is_rollback_check && !is_refusal {
             self.attempts += 1;
         }
-        let may_pass = matches!(&stage, StepStatus::Failed { failure, last: false } if failure.may_be_transient());
-        self.transient_since = may_pass.then(|| self.transient_since.unwrap_or(at));
-        let before = mem::replace(&mut self.stage, stage);
-        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (before, &self.stage) {
+        let is_transient = matches!(&status, StepStatus::Failed { failure, last: false } if failure.may_be_transient());
+        self.transient_since = is_transient.then(|| self.transient_since.unwrap_or(at));
+        let previous = mem::replace(&mut self.stage, status);
+        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (previous, &self.stage) {
             self.failure = Some(failure);
         }
         self.at = at;

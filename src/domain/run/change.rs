@@ -1,7 +1,8 @@
 //! What an action does to Kubernetes objects: the old and new values of fields, or the objects that it deletes.
 //!
-//! An action describes this in its `before` state. An approval request shows the description, and the step may later
-//! change only what was shown, and nothing that was edited since the run read it.
+//! An action describes this in its `before` state: what it reads from its target, and journals, before it acts.
+//! An approval request shows the description, and the step may later change only what was shown, and nothing that was
+//! edited since the run read it.
 
 use std::collections::BTreeSet;
 
@@ -141,7 +142,7 @@ impl ObjectChange {
         (CHANGE_FIELD, Value::from_json_with_nulls(&json))
     }
 
-    /// The object in words, such as `deployment shop/web`.
+    /// The Kubernetes object's kind and name, such as `deployment shop/web`.
     pub fn subject(&self) -> String {
         format!("{} {}", kind_in_words(&self.kind), self.name)
     }
@@ -205,8 +206,8 @@ impl ObjectChange {
         }
         self.fields.iter().find_map(|field| {
             // A field that the request did not show had its new value then.
-            let then = shown.fields.iter().find(|one| one.name == field.name);
-            let then = then.map_or(&field.new, |one| &one.old);
+            let then = shown.fields.iter().find(|shown_field| shown_field.name == field.name);
+            let then = then.map_or(&field.new, |shown_field| &shown_field.old);
             (*then != field.old)
                 .then(|| self.describe_edit(&field.name, then.as_deref(), field.old.as_deref()))
         })
@@ -241,9 +242,9 @@ fn quote_some(items: impl ExactSizeIterator<Item = String>) -> String {
     text::list(items.take(QUOTED_MAX).chain((more > 0).then(|| format!("{more} more"))))
 }
 
-/// Adds the innermost fields that differ. `at` is the name and the pointer of `old` and `new`.
-fn collect_differences(at: (&str, &str), old: &Json, new: &Json, found: &mut Vec<FieldChange>) {
-    let (name, pointer) = at;
+/// Adds the innermost fields that differ. `location` is the name and the pointer of `old` and `new`.
+fn collect_differences(location: (&str, &str), old: &Json, new: &Json, found: &mut Vec<FieldChange>) {
+    let (name, pointer) = location;
     if old == new || MAINTAINED_FIELDS.contains(&pointer) {
         return;
     }
@@ -288,21 +289,21 @@ impl Run {
     pub fn object_changes(&self) -> Vec<StepChange> {
         let is_undone = |path: &Path| {
             let mut entries = self.entries.iter();
-            entries.any(|(key, row)| {
+            entries.any(|(key, state)| {
                 key.step == *path
                     && key.list == super::event::CleanupList::Undo
-                    && row.output().is_some()
+                    && state.output().is_some()
             })
         };
-        let done = self.steps.iter().filter_map(|(path, row)| {
-            let StepStatus::Done { output, changed: true } = &row.stage else { return None };
-            let mut change = row.object_change().filter(|_| !is_undone(path))?;
+        let done = self.steps.iter().filter_map(|(path, state)| {
+            let StepStatus::Done { output, changed: true } = &state.stage else { return None };
+            let mut change = state.object_change().filter(|_| !is_undone(path))?;
             if let Some(objects) = &mut change.deletes {
                 let names = output[DELETED_FIELD].as_array().into_iter().flatten();
                 let names: BTreeSet<&str> = names.filter_map(Json::as_str).collect();
                 objects.retain(|(name, _)| names.contains(name.as_str()));
             }
-            Some((row.order, StepChange { step: path.clone(), change }))
+            Some((state.order, StepChange { step: path.clone(), change }))
         });
         let mut done: Vec<_> = done.collect();
         done.sort_by_key(|(order, _)| *order);
@@ -311,33 +312,33 @@ impl Run {
 
     /// The order of the run's last step that began to change the object with this UID.
     pub(crate) fn last_own_change(&self, uid: &str) -> Option<usize> {
-        let own =
-            self.steps.values().filter(|row| row.started && row.before[CHANGE_FIELD]["uid"] == uid);
-        own.map(|row| row.order).max()
+        let own_steps =
+            self.steps.values().filter(|state| state.started && state.before[CHANGE_FIELD]["uid"] == uid);
+        own_steps.map(|state| state.order).max()
     }
 
     /// Says which field `change` would overwrite although someone has edited it since the run last read the object.
     pub(crate) fn find_edit_since_read(&self, change: &ObjectChange) -> Option<String> {
-        let is_it = |object: &&Json| object["metadata"]["uid"] == change.uid.as_str();
-        let reads = self.steps.values().filter_map(|row| {
-            let output = row.output()?;
+        let is_changed_object = |object: &&Json| object["metadata"]["uid"] == change.uid.as_str();
+        let reads = self.steps.values().filter_map(|state| {
+            let output = state.output()?;
             // A list has only some fields of its items.
-            let whole = Some(&output["object"]).filter(is_it).map(|object| (object, true));
-            let item = || Some((output["items"].as_array()?.iter().find(is_it)?, false));
-            Some((row.order, whole.or_else(item)?))
+            let whole = Some(&output["object"]).filter(is_changed_object).map(|object| (object, true));
+            let item = || Some((output["items"].as_array()?.iter().find(is_changed_object)?, false));
+            Some((state.order, whole.or_else(item)?))
         });
         let (order, (object, is_whole)) = reads.max_by_key(|(order, _)| *order)?;
-        let own = self.steps.values().filter(|row| row.started && row.order > order);
+        let own = self.steps.values().filter(|state| state.started && state.order > order);
         let own = own.filter_map(StepRun::object_change).filter(|own| own.uid == change.uid);
         let own: Vec<String> = own.flat_map(|own| own.fields).map(|field| field.pointer).collect();
         change.fields.iter().find_map(|field| {
             let overlaps = |other: &String| {
                 other.starts_with(&field.pointer) || field.pointer.starts_with(other)
             };
-            let read = field.value_in(object);
-            let is_known = !field.pointer.is_empty() && (is_whole || read.is_some());
-            (is_known && read != field.old && !own.iter().filter(|it| !it.is_empty()).any(overlaps))
-                .then(|| change.describe_edit(&field.name, read.as_deref(), field.old.as_deref()))
+            let value_when_read = field.value_in(object);
+            let was_field_read = !field.pointer.is_empty() && (is_whole || value_when_read.is_some());
+            (was_field_read && value_when_read != field.old && !own.iter().filter(|it| !it.is_empty()).any(overlaps))
+                .then(|| change.describe_edit(&field.name, value_when_read.as_deref(), field.old.as_deref()))
         })
     }
 }

@@ -188,13 +188,13 @@ impl ApprovalRequest {
     /// Removes the sections that `show` does not list.
     #[must_use]
     pub fn retain_sections(mut self, show: &[ApprovalSection]) -> Self {
-        let lists = |what| show.contains(&what);
-        self.loss = self.loss.filter(|_| lists(ApprovalSection::Loss));
-        if !lists(ApprovalSection::Evidence) {
+        let is_shown = |section| show.contains(&section);
+        self.loss = self.loss.filter(|_| is_shown(ApprovalSection::Loss));
+        if !is_shown(ApprovalSection::Evidence) {
             self.evidence.clear();
             self.summary = None;
         }
-        if !lists(ApprovalSection::Commands) {
+        if !is_shown(ApprovalSection::Commands) {
             self.listing = CommandListing::default();
         }
         self.show = show.to_vec();
@@ -434,9 +434,9 @@ pub enum RunEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunMode {
-    /// See [`Mode::Propose`].
+    /// The run needs an operator's approval. See [`Mode::Propose`].
     Propose,
-    /// See [`Mode::Auto`].
+    /// The mode itself requires no approval. See [`Mode::Auto`].
     Auto,
 }
 

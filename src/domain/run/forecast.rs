@@ -42,9 +42,9 @@ pub fn forecast<'a>(
     routines: impl Iterator<Item = &'a PlaybookRunHistory>,
 ) -> Forecast {
     // Drills and the data size predict only the duration of a rebuild.
-    let of_rebuilds = || forecast_from_drills(routines).or_else(|| forecast_from_data_size(run));
-    let rebuilds = run.plan.destroys == DestructionLevel::Data;
-    forecast_from_past_runs(run, runs).or_else(|| rebuilds.then(of_rebuilds)?).unwrap_or_else(
+    let forecast_rebuild = || forecast_from_drills(routines).or_else(|| forecast_from_data_size(run));
+    let is_rebuild = run.plan.destroys == DestructionLevel::Data;
+    forecast_from_past_runs(run, runs).or_else(|| is_rebuild.then(forecast_rebuild)?).unwrap_or_else(
         || {
             let limit = format_duration(run.plan.timeout);
             let text = format!("unknown (no earlier run on this cluster; the timeout is {limit})");
@@ -54,11 +54,11 @@ pub fn forecast<'a>(
 }
 
 fn forecast_from_past_runs<'a>(run: &Run, runs: impl Iterator<Item = &'a Run>) -> Option<Forecast> {
-    let alike = runs.filter(|other| other.plan.playbook == run.plan.playbook);
-    let all: Vec<Duration> = alike.filter_map(successful_run_duration).collect();
-    let last = &all[all.len().saturating_sub(RECENT_RUNS_MAX)..];
-    let longest = *last.iter().max()?;
-    let which = match last.len() {
+    let same_playbook = runs.filter(|other| other.plan.playbook == run.plan.playbook);
+    let durations: Vec<Duration> = same_playbook.filter_map(successful_run_duration).collect();
+    let recent = &durations[durations.len().saturating_sub(RECENT_RUNS_MAX)..];
+    let longest = *recent.iter().max()?;
+    let which = match recent.len() {
         1 => "the last run".to_owned(),
         count => format!("the longest of the last {count} runs"),
     };
@@ -77,7 +77,7 @@ fn successful_run_duration(run: &Run) -> Option<Duration> {
 fn forecast_from_drills<'a>(
     routines: impl Iterator<Item = &'a PlaybookRunHistory>,
 ) -> Option<Forecast> {
-    let drills = routines.filter_map(|one| one.succeeded_at.zip(one.measurements.recovery_ms));
+    let drills = routines.filter_map(|history| history.succeeded_at.zip(history.measurements.recovery_ms));
     let (at, millis): (Time, u64) = drills.max()?;
     let took = Duration::from_millis(millis);
     let basis =
@@ -90,20 +90,20 @@ fn forecast_from_data_size(run: &Run) -> Option<Forecast> {
     let sizes = run
         .steps
         .iter()
-        .filter_map(|(path, row)| run.plan.step(path)?.kind.reported_data_size(row.output()?));
+        .filter_map(|(path, state)| run.plan.step(path)?.kind.reported_data_size(state.output()?));
     let (bytes, members) = (sizes.max()?, u32::try_from(run.plan.members.len()).ok()?);
-    let moving = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
-    let takes = Duration::from_secs(moving).saturating_add(OVERHEAD_PER_MEMBER * members);
+    let transfer_seconds = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
+    let duration = Duration::from_secs(transfer_seconds).saturating_add(OVERHEAD_PER_MEMBER * members);
     let basis = format!(
         "estimated: {} of data at {}/s, plus {} for each of {members} members",
         text::bytes(bytes),
         text::bytes(BYTES_PER_SECOND),
         format_duration(OVERHEAD_PER_MEMBER)
     );
-    Some(forecast_with_basis(takes, &basis))
+    Some(forecast_with_basis(duration, &basis))
 }
 
-fn forecast_with_basis(takes: Duration, basis: &str) -> Forecast {
-    let shown = text::duration(takes.max(Duration::from_secs(1)));
-    Forecast { duration: Some(takes), text: format!("about {shown} ({basis})") }
+fn forecast_with_basis(duration: Duration, basis: &str) -> Forecast {
+    let shown = text::duration(duration.max(Duration::from_secs(1)));
+    Forecast { duration: Some(duration), text: format!("about {shown} ({basis})") }
 }

@@ -92,9 +92,9 @@ fn check_event_preconditions(run: &Run, event: &RunEvent) -> LegalityResult {
         RunEvent::RunStarted { .. } | RunEvent::RunParked { .. } => Ok(()),
         RunEvent::ForeachStarted { step, items } => {
             require(items.len() <= LOOP_ITEMS_MAX, "the loop has too many items")?;
-            check_step_expansion(run, step, true)
+            check_step_expansion(run, step, /* is_loop */ true)
         }
-        RunEvent::CallStarted { step, .. } => check_step_expansion(run, step, false),
+        RunEvent::CallStarted { step, .. } => check_step_expansion(run, step, /* is_loop */ false),
         RunEvent::ForeachStopped { step, item } => check_loop_stop(run, step, item),
         RunEvent::StepSkipped { step } => {
             require_not_unwinding(run)?;
@@ -108,18 +108,18 @@ fn check_event_preconditions(run: &Run, event: &RunEvent) -> LegalityResult {
         RunEvent::StepStarted { step, attempt, irreversible, .. } => {
             check_step_start(run, step, *attempt, *irreversible)
         }
-        RunEvent::StepDone { step, .. } => check_step_result(run, step, true),
+        RunEvent::StepDone { step, .. } => check_step_result(run, step, /* is_success */ true),
         RunEvent::StepFailed { step, last, .. } => check_step_failure(run, step, *last),
         RunEvent::StepDisproved { step, finding } => check_step_disproof(run, step, finding),
         RunEvent::StepDoubted { step, .. } => require_unknown_effect(run, step),
         RunEvent::EntryStarted { entry, attempt, .. } => {
-            let row = require_next_entry(run, entry)?;
-            let expected = row.map_or(0, |row| row.attempts) + 1;
+            let state = require_next_entry(run, entry)?;
+            let expected = state.map_or(0, |state| state.attempts) + 1;
             check_attempt_number(*attempt, expected)
         }
         RunEvent::EntryDone { entry, .. } => {
-            let row = require_open_entry(run, entry)?;
-            let started = row.is_some_and(|row| row.stage == StepStatus::Started);
+            let state = require_open_entry(run, entry)?;
+            let started = state.is_some_and(|state| state.stage == StepStatus::Started);
             require(started, "the step was not started")
         }
         RunEvent::EntrySkipped { entry, .. }
@@ -139,22 +139,22 @@ fn check_event_preconditions(run: &Run, event: &RunEvent) -> LegalityResult {
 impl Run {
     /// Whether a step that was already attempted may still be skipped if its `when` has become false. This is allowed
     /// if its action never started. It is also allowed for an action that cannot be rolled back, such as a member
-    /// removal, if the call was refused or never reached its target. In that second case, the step must have no cleanup
-    /// entries and must not be the point of no return.
+    /// removal, if the call was refused or never reached its target, or an operator has resumed the run since. In that
+    /// second case, the step must have no cleanup entries and must not be the point of no return.
     pub fn may_skip_again(&self, path: &Path) -> bool {
-        let Some((row, step)) = self.steps.get(path).zip(self.plan.step(path)) else {
+        let Some((state, step)) = self.steps.get(path).zip(self.plan.step(path)) else {
             return false;
         };
         let is_final = matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
-        let is_bare =
+        let is_final_without_cleanup =
             is_final && !step.irreversible && step.undo.is_empty() && step.finally.is_empty();
-        match &row.stage {
+        match &state.stage {
             StepStatus::Failed { failure, last: false } => {
-                let may_have_arrived =
+                let may_have_reached_target =
                     matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Unavailable);
-                !row.started || (is_bare && (!may_have_arrived || row.is_resumed_since_attempt()))
+                !state.started || (is_final_without_cleanup && (!may_have_reached_target || state.is_resumed_since_attempt()))
             }
-            StepStatus::Disproved => is_bare,
+            StepStatus::Disproved => is_final_without_cleanup,
             StepStatus::Failed { .. }
             | StepStatus::Started
             | StepStatus::Done { .. }
@@ -174,17 +174,17 @@ fn require_not_unwinding(run: &Run) -> LegalityResult {
 
 /// Looks up a step, and checks that all its enclosing scopes have started.
 fn step_in_started_scope<'r>(run: &'r Run, path: &Path) -> Result<&'r Step, String> {
-    let whole = path.segs().last().is_some_and(|seg| seg.item.is_none());
-    let step = run.plan.step(path).filter(|_| whole).ok_or("the plan has no such step")?;
+    let is_step_path = path.segs().last().is_some_and(|seg| seg.item.is_none());
+    let step = run.plan.step(path).filter(|_| is_step_path).ok_or("the plan has no such step")?;
     let mut scope = path.scope();
     while !scope.is_root() {
-        let open = match (scope.loop_of_iteration(), scope.segs().last()) {
-            (Some(looped), Some(seg)) => {
-                run.loop_items(&looped).any(|item| Some(item) == seg.item.as_ref())
+        let has_started = match (scope.loop_of_iteration(), scope.segs().last()) {
+            (Some(loop_path), Some(seg)) => {
+                run.loop_items(&loop_path).any(|item| Some(item) == seg.item.as_ref())
             }
             (_, _) => run.calls.contains_key(&scope),
         };
-        require(open, &format!("{scope} has not started"))?;
+        require(has_started, &format!("{scope} has not started"))?;
         scope = scope.scope();
     }
     Ok(step)
@@ -203,7 +203,7 @@ fn require_not_started(run: &Run, path: &Path) -> LegalityResult {
 
 fn check_step_expansion(run: &Run, path: &Path, is_loop: bool) -> LegalityResult {
     require_not_unwinding(run)?;
-    let fits = match step_in_started_scope(run, path)?.kind {
+    let is_expected_kind = match step_in_started_scope(run, path)?.kind {
         StepKind::Foreach { .. } => is_loop,
         StepKind::Call { .. } => !is_loop,
         StepKind::Action(_)
@@ -214,21 +214,23 @@ fn check_step_expansion(run: &Run, path: &Path, is_loop: bool) -> LegalityResult
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => false,
     };
-    require(fits, if is_loop { "the step is not a loop" } else { "the step is not a call" })?;
+    require(is_expected_kind, if is_loop { "the step is not a loop" } else { "the step is not a call" })?;
     require_not_started(run, path)?;
     check_step_order(run, path)
 }
 
 fn check_loop_stop(run: &Run, path: &Path, item: &str) -> LegalityResult {
-    let asks = |todo: &WorkItem<'_>| matches!(todo, WorkItem::Until(at, _, next) if at.path == *path && **next == *item);
-    let asked = next::next_work(run, &enclosing_iterations(run, path)).iter().any(asks);
-    require(asked, "the loop's `until` is not evaluated before that item")
+    let is_this_until_check = |work: &WorkItem<'_>| {
+        matches!(work, WorkItem::Until(step, _, next) if step.path == *path && **next == *item)
+    };
+    let is_until_due = next::next_work(run, &enclosing_iterations(run, path)).iter().any(is_this_until_check);
+    require(is_until_due, "the loop's `until` is not evaluated before that item")
 }
 
 /// The iterations of all loops around a step.
 fn enclosing_iterations(run: &Run, path: &Path) -> BTreeSet<Path> {
-    let around = run.items.iter().filter(|(of, _)| *of != path && path.belongs_to_step(of));
-    around.flat_map(|(of, items)| items.iter().map(|item| of.iteration(item.clone()))).collect()
+    let enclosing_loops = run.items.iter().filter(|(loop_path, _)| *loop_path != path && path.belongs_to_step(loop_path));
+    enclosing_loops.flat_map(|(loop_path, items)| items.iter().map(|item| loop_path.iteration(item.clone()))).collect()
 }
 
 fn available_work(run: &Run) -> Vec<WorkItem<'_>> {
@@ -237,21 +239,21 @@ fn available_work(run: &Run) -> Vec<WorkItem<'_>> {
 
 /// Checks that the preceding step has finished, in the step's own scope and in each enclosing one.
 fn check_step_order(run: &Run, path: &Path) -> LegalityResult {
-    let mut at = path.clone();
+    let mut current = path.clone();
     loop {
-        let scope = at.scope();
-        if let Some(before) = step_before(run, &at) {
-            let over = forward::is_step_finished(run, &before);
-            require(over, &format!("step {} has not finished", before.path))?;
+        let scope = current.scope();
+        if let Some(previous) = step_before(run, &current) {
+            let is_finished = forward::is_step_finished(run, &previous);
+            require(is_finished, &format!("step {} has not finished", previous.path))?;
         }
         if scope.is_root() {
             return Ok(());
         }
-        if let Some(looped) = scope.loop_of_iteration() {
-            check_iteration_may_start(run, path, &looped, &scope)?;
-            at = looped;
+        if let Some(loop_path) = scope.loop_of_iteration() {
+            check_iteration_may_start(run, path, &loop_path, &scope)?;
+            current = loop_path;
         } else {
-            at = scope;
+            current = scope;
         }
     }
 }
@@ -260,8 +262,8 @@ fn step_before<'r>(run: &'r Run, path: &Path) -> Option<LocatedStep<'r>> {
     let scope = path.scope();
     let steps =
         if scope.is_root() { &run.plan.steps } else { nested_steps(run.plan.step(&scope)?)? };
-    let place = steps.iter().position(|step| step.name == path.name())?;
-    let step = &steps[place.checked_sub(1)?];
+    let index = steps.iter().position(|step| step.name == path.name())?;
+    let step = &steps[index.checked_sub(1)?];
     Some(LocatedStep { path: scope.step(step.name.as_str()), step })
 }
 
@@ -269,10 +271,10 @@ fn step_before<'r>(run: &'r Run, path: &Path) -> Option<LocatedStep<'r>> {
 fn check_iteration_may_start(
     run: &Run,
     path: &Path,
-    looped: &Path,
+    loop_path: &Path,
     scope: &Path,
 ) -> LegalityResult {
-    let Some(StepKind::Foreach { at_once, .. }) = run.plan.step(looped).map(|step| &step.kind)
+    let Some(StepKind::Foreach { at_once, .. }) = run.plan.step(loop_path).map(|step| &step.kind)
     else {
         return Err("the step is not in a loop".into());
     };
@@ -280,17 +282,17 @@ fn check_iteration_may_start(
         // In a parallel loop, a failure in one item blocks the items that have not begun, so ask the scheduler
         // (`next_work`) whether this step may begin. The loop's `until` was evaluated before this record was written,
         // so tell the scheduler that the step's iterations need no further `until` check.
-        let todos = next::next_work(run, &enclosing_iterations(run, path));
-        let listed = todos.iter().any(|todo| todo.step_to_begin() == Some(path));
-        return require(listed, "the step is not next");
+        let next_items = next::next_work(run, &enclosing_iterations(run, path));
+        let is_next = next_items.iter().any(|work| work.step_to_begin() == Some(path));
+        return require(is_next, "the step is not next");
     }
-    for item in run.loop_items(looped) {
-        let other = looped.iteration(Arc::clone(item));
+    for item in run.loop_items(loop_path) {
+        let other = loop_path.iteration(Arc::clone(item));
         if other == *scope {
             return Ok(());
         }
-        let over = forward::is_iteration_finished(run, looped, &other);
-        require(over, &format!("{other} has not finished"))?;
+        let is_finished = forward::is_iteration_finished(run, loop_path, &other);
+        require(is_finished, &format!("{other} has not finished"))?;
     }
     Err(format!("{scope} has not started"))
 }
@@ -304,12 +306,12 @@ fn check_step_start(run: &Run, path: &Path, attempt: u32, irreversible: bool) ->
     let step = step_in_started_scope(run, path)?;
     require(is_action(step), "the step is not an action")?;
     require(irreversible == step.irreversible, "`irreversible` differs from the plan")?;
-    let row = run.steps.get(path);
-    match row.map(|row| &row.stage) {
+    let state = run.steps.get(path);
+    match state.map(|state| &state.stage) {
         None | Some(StepStatus::Disproved | StepStatus::Failed { last: false, .. }) => {}
-        Some(stage) => return Err(format!("the step's state is {}", stage.label())),
+        Some(status) => return Err(format!("the step's state is {}", status.label())),
     }
-    check_attempt_number(attempt, row.map_or(0, |row| row.attempts) + 1)?;
+    check_attempt_number(attempt, state.map_or(0, |state| state.attempts) + 1)?;
     check_step_order(run, path)
 }
 
@@ -319,101 +321,101 @@ fn check_attempt_number(got: u32, expected: u32) -> LegalityResult {
 
 /// Checks that a step may record a result. An action must be started before it succeeds, but a control step need not
 /// be. During a rollback, a step that failed or whose effect could not be determined (`Doubted`) may get a new result.
-fn check_step_result(run: &Run, path: &Path, done: bool) -> LegalityResult {
+fn check_step_result(run: &Run, path: &Path, is_success: bool) -> LegalityResult {
     let step = step_in_started_scope(run, path)?;
-    let row = run.steps.get(path);
-    match row.map(|row| &row.stage) {
+    let state = run.steps.get(path);
+    match state.map(|state| &state.stage) {
         Some(StepStatus::Started) => Ok(()),
         Some(StepStatus::Failed { .. } | StepStatus::Doubted { .. }) if run.unwind.is_some() => {
-            require(row.is_some_and(|row| row.started), "the step was not started")
+            require(state.is_some_and(|state| state.started), "the step was not started")
         }
         None | Some(StepStatus::Disproved | StepStatus::Failed { last: false, .. }) => {
             require_not_unwinding(run)?;
-            if row.is_none() {
+            if state.is_none() {
                 require_not_started(run, path)?;
             }
-            require(!(done && is_action(step)), "the step was not started")?;
-            let expands = matches!(step.kind, StepKind::Foreach { .. } | StepKind::Call { .. });
-            require(!(done && expands), "a loop or call has no result of its own")?;
-            require(!(done && is_awaiting_approval(run, path)), "the step was not approved")?;
+            require(!(is_success && is_action(step)), "the step was not started")?;
+            let is_loop_or_call = matches!(step.kind, StepKind::Foreach { .. } | StepKind::Call { .. });
+            require(!(is_success && is_loop_or_call), "a loop or call has no result of its own")?;
+            require(!(is_success && is_awaiting_approval(run, path)), "the step was not approved")?;
             check_step_order(run, path)
         }
-        Some(stage) => Err(format!("the step's state is {}", stage.label())),
+        Some(status) => Err(format!("the step's state is {}", status.label())),
     }
 }
 
-fn check_step_failure(run: &Run, path: &Path, last: bool) -> LegalityResult {
-    check_step_result(run, path, false)?;
-    require(last || run.unwind.is_none(), "steps are not retried during a rollback")
+fn check_step_failure(run: &Run, path: &Path, is_last_attempt: bool) -> LegalityResult {
+    check_step_result(run, path, /* is_success */ false)?;
+    require(is_last_attempt || run.unwind.is_none(), "steps are not retried during a rollback")
 }
 
 /// Checks that a step's effect is unknown: it started and has no result yet. During a rollback, this also covers a
 /// started step that failed, or whose effect an earlier check could not determine (`Doubted`).
 fn require_unknown_effect(run: &Run, path: &Path) -> LegalityResult {
     require(is_action(step_in_started_scope(run, path)?), "the step is not an action")?;
-    let row = run.steps.get(path).ok_or("the step was not started")?;
-    let in_doubt = match &row.stage {
+    let state = run.steps.get(path).ok_or("the step was not started")?;
+    let is_effect_unknown = match &state.stage {
         StepStatus::Started => true,
         StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
-            row.started && run.unwind.is_some()
+            state.started && run.unwind.is_some()
         }
         StepStatus::Done { .. } | StepStatus::Skipped | StepStatus::Disproved => false,
     };
-    require(in_doubt, &format!("the step's state is {}", row.stage.label()))
+    require(is_effect_unknown, &format!("the step's state is {}", state.stage.label()))
 }
 
 fn check_step_disproof(run: &Run, path: &Path, finding: &str) -> LegalityResult {
     require_unknown_effect(run, path)?;
-    let passed = run.steps.get(path).is_some_and(|row| row.irreversible);
+    let is_point_of_no_return = run.steps.get(path).is_some_and(|state| state.irreversible);
     require(
-        !(passed && finding.trim().is_empty()),
+        !(is_point_of_no_return && finding.trim().is_empty()),
         "disproving a point of no return requires a finding",
     )
 }
 
 /// Whether a step requested approval and has not received it.
 fn is_awaiting_approval(run: &Run, path: &Path) -> bool {
-    run.ask.as_ref().is_some_and(|(asked, _)| asked == path) && run.approval.is_none()
+    run.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path) && run.approval.is_none()
 }
 
 /// Checks that an `undo` or `finally` entry applies and is unfinished. Returns its state, if it has any.
 fn require_open_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, String> {
     let step = step_in_started_scope(run, &key.step)?;
-    let at = LocatedStep { path: key.step.clone(), step };
-    let listed = lists::cleanup_entries(&at, key.list).get(key.index).is_some();
-    require(listed, "the plan has no such entry")?;
-    let row = run.steps.get(&key.step).filter(|row| lists::needs_cleanup(row, key.list));
-    row.ok_or("the step left nothing to clean up")?;
+    let located = LocatedStep { path: key.step.clone(), step };
+    let is_in_plan = lists::cleanup_entries(&located, key.list).get(key.index).is_some();
+    require(is_in_plan, "the plan has no such entry")?;
+    let state = run.steps.get(&key.step).filter(|state| lists::needs_cleanup(state, key.list));
+    state.ok_or("the step left nothing to clean up")?;
     if key.list == CleanupList::Undo {
-        let undoes = run.unwind.as_ref().is_some_and(|unwind| unwind.undo);
-        require(undoes, "the run is not rolling back")?;
+        let is_rolling_back = run.unwind.as_ref().is_some_and(|unwind| unwind.undo);
+        require(is_rolling_back, "the run is not rolling back")?;
     }
-    let row = run.entries.get(key);
-    match row.map(|row| &row.stage) {
+    let state = run.entries.get(key);
+    match state.map(|state| &state.stage) {
         None
         | Some(
             StepStatus::Started | StepStatus::Disproved | StepStatus::Failed { last: false, .. },
         ) => {}
-        Some(stage) => return Err(format!("the step's state is {}", stage.label())),
+        Some(status) => return Err(format!("the step's state is {}", status.label())),
     }
-    Ok(row)
+    Ok(state)
 }
 
 /// Like `require_open_entry`, but the entry must also be next in order. Results of started entries skip this check,
 /// because they can arrive at any time.
 fn require_next_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, String> {
-    let row = require_open_entry(run, key)?;
-    let is_in = |todos: Vec<WorkItem<'_>>| todos.iter().any(|todo| todo.entry() == Some(key));
+    let state = require_open_entry(run, key)?;
+    let contains_entry = |next_items: Vec<WorkItem<'_>>| next_items.iter().any(|work| work.entry() == Some(key));
     require(
-        is_in(available_work(run)) || is_in(next::legacy_rollback_work(run)),
+        contains_entry(available_work(run)) || contains_entry(next::legacy_rollback_work(run)),
         "the step is not next",
     )?;
-    Ok(row)
+    Ok(state)
 }
 
 fn check_entry_result(run: &Run, key: &EntryKey) -> LegalityResult {
     let is_started =
-        require_open_entry(run, key)?.is_some_and(|row| row.stage == StepStatus::Started);
+        require_open_entry(run, key)?.is_some_and(|state| state.stage == StepStatus::Started);
     if is_started { Ok(()) } else { require_next_entry(run, key).map(|_| ()) }
 }
 
@@ -433,12 +435,12 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
         | StepKind::RecordNote(_) => false,
     };
     require(may_ask, "the step does not request approval")?;
-    let asked = run.ask.as_ref().is_some_and(|(asked, _)| asked == path);
+    let has_requested = run.ask.as_ref().is_some_and(|(requester, _)| requester == path);
     // Only the open request may be repeated, which renews it.
-    require(asked == run.is_awaiting_approval(), "approval was already requested")?;
-    let is_due =
-        |row: &StepRun| !row.started && matches!(row.stage, StepStatus::Failed { last: false, .. });
-    require(run.steps.get(path).is_none_or(is_due), "the step has already started")?;
+    require(has_requested == run.is_awaiting_approval(), "approval was already requested")?;
+    let awaits_retry_without_start =
+        |state: &StepRun| !state.started && matches!(state.stage, StepStatus::Failed { last: false, .. });
+    require(run.steps.get(path).is_none_or(awaits_retry_without_start), "the step has already started")?;
     check_step_order(run, path)
 }
 
@@ -448,10 +450,10 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
 fn check_unwind_start(run: &Run, undo: bool) -> LegalityResult {
     require(run.unwind.is_none() || run.parked.is_some(), "the run is rolling back")?;
     require(!(undo && run.past_return.is_some()), "the point of no return is passed")?;
-    let stays = run.past_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
+    let keeps_changes = run.past_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
     // A parked run that built a new cluster may end without a rollback, because clients may be using that cluster.
     require(
-        undo || stays || (run.parked.is_some() && run.built.is_some()),
+        undo || keeps_changes || (run.parked.is_some() && run.built.is_some()),
         "the run can still be rolled back",
     )
 }
@@ -461,8 +463,8 @@ fn check_resume(run: &Run, retry: &[Path]) -> LegalityResult {
     for path in retry {
         let known = run.plan.step(path).is_some();
         require(known, &format!("the plan has no step {path}"))?;
-        let forward = !resume::precedes_point_of_no_return(run, path);
-        require(forward, &format!("{path} is before the point of no return"))?;
+        let may_be_retried = !resume::precedes_point_of_no_return(run, path);
+        require(may_be_retried, &format!("{path} is before the point of no return"))?;
     }
     Ok(())
 }

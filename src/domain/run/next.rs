@@ -28,7 +28,7 @@ pub fn next_work<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> Vec<WorkItem<'r>
         return Vec::new();
     }
     match &run.unwind {
-        Some(unwind) => rollback_work(run, unwind, UndoBlockingRule::ByAllThatStands),
+        Some(unwind) => rollback_work(run, unwind, UndoBlockingRule::ByFailedOrBlocked),
         None => forward_work(run, forward::walk_plan(run, checked)),
     }
 }
@@ -46,21 +46,21 @@ enum UndoBlockingRule {
     ByFailures,
     /// A later step's `undo` entry blocks if it failed or is itself blocked, since that step's change is still in
     /// place.
-    ByAllThatStands,
+    ByFailedOrBlocked,
 }
 
-fn forward_work<'r>(run: &'r Run, found: ForwardWalkResult<'r>) -> Vec<WorkItem<'r>> {
+fn forward_work<'r>(run: &'r Run, walk: ForwardWalkResult<'r>) -> Vec<WorkItem<'r>> {
     let mut causes: Vec<String> =
-        found.doubted.iter().map(|doubted| unknown_result_message(run, doubted)).collect();
-    causes.extend(found.broken.into_iter().map(|broken| broken.why));
+        walk.doubted.iter().map(|doubted| unknown_result_message(run, doubted)).collect();
+    causes.extend(walk.broken.into_iter().map(|broken| broken.why));
     // A denied or expired approval request ends the run, even in a loop with `on_error: continue`.
     let failure =
-        run.approval_failure().or(found.failed.into_iter().next().map(|(_, failure)| failure));
+        run.approval_failure().or(walk.failed.into_iter().next().map(|(_, failure)| failure));
     if !causes.is_empty() || failure.is_some() {
         return roll_back_or_park(run, causes, failure);
     }
-    if !found.is_finished {
-        return found.todos;
+    if !walk.is_finished {
+        return walk.work;
     }
     if let Some(verify) = run.plan.verify.as_ref().filter(|_| !run.verified) {
         return match &run.unverified {
@@ -70,19 +70,19 @@ fn forward_work<'r>(run: &'r Run, found: ForwardWalkResult<'r>) -> Vec<WorkItem<
     }
     match lists::next_finalizer(run, &Path::root()) {
         CleanupProgress::Clear => vec![WorkItem::Finish(Outcome::Succeeded, None)],
-        CleanupProgress::Next(todo) => vec![todo],
+        CleanupProgress::Next(work) => vec![work],
         CleanupProgress::Broken(broken) => roll_back_or_park(run, vec![broken.why], None),
     }
 }
 
 fn unknown_result_message(run: &Run, (path, why): &(Path, String)) -> String {
-    let again = if run.repeats_on_resume(path) {
+    let repeat_notice = if run.repeats_on_resume(path) {
         ". If that is still unknown when the run is resumed, the step is repeated"
     } else {
         ""
     };
     let why = why.trim_end_matches('.');
-    format!("step {path} was started, but its result is unknown: {why}{again}")
+    format!("step {path} was started, but its result is unknown: {why}{repeat_notice}")
 }
 
 /// Handles a run that cannot continue. Actions still in progress in other iterations finish first. A failure before the
@@ -93,9 +93,9 @@ fn roll_back_or_park(
     mut causes: Vec<String>,
     failure: Option<Failure>,
 ) -> Vec<WorkItem<'_>> {
-    let open = unresolved_work(run);
-    if !open.is_empty() {
-        return open;
+    let unresolved = unresolved_work(run);
+    if !unresolved.is_empty() {
+        return unresolved;
     }
     match failure {
         Some(failure) if causes.is_empty() && run.past_return.is_none() => {
@@ -110,27 +110,27 @@ fn roll_back_or_park(
 
 /// The steps and entries that started and have no result.
 fn unresolved_work(run: &Run) -> Vec<WorkItem<'_>> {
-    let begun = lists::started_steps(run);
-    let mut open = unresolved_entries(run, &begun);
-    let steps = begun.into_iter().filter(|(row, _)| row.stage == StepStatus::Started);
-    open.extend(steps.map(|(_, at)| WorkItem::Resolve(at)));
-    open
+    let started = lists::started_steps(run);
+    let mut unresolved = unresolved_entries(run, &started);
+    let steps = started.into_iter().filter(|(state, _)| state.stage == StepStatus::Started);
+    unresolved.extend(steps.map(|(_, located)| WorkItem::Resolve(located)));
+    unresolved
 }
 
 fn unresolved_entries<'r>(
     run: &'r Run,
-    begun: &[(&StepRun, LocatedStep<'r>)],
+    started: &[(&StepRun, LocatedStep<'r>)],
 ) -> Vec<WorkItem<'r>> {
-    let mut open = Vec::new();
-    for (row, at) in begun {
+    let mut unresolved = Vec::new();
+    for (state, located) in started {
         for list in [CleanupList::Undo, CleanupList::Finally] {
-            match lists::cleanup_progress(run, row, at, list) {
-                CleanupProgress::Next(todo @ WorkItem::ResolveEntry(..)) => open.push(todo),
+            match lists::cleanup_progress(run, state, located, list) {
+                CleanupProgress::Next(work @ WorkItem::ResolveEntry(..)) => unresolved.push(work),
                 CleanupProgress::Next(_) | CleanupProgress::Clear | CleanupProgress::Broken(_) => {}
             }
         }
     }
-    open
+    unresolved
 }
 
 /// The next work of a rollback, in this order:
@@ -142,19 +142,19 @@ fn unresolved_entries<'r>(
 fn rollback_work<'r>(
     run: &'r Run,
     unwind: &Unwind,
-    blocked: UndoBlockingRule,
+    blocking_rule: UndoBlockingRule,
 ) -> Vec<WorkItem<'r>> {
-    let begun = lists::started_steps(run);
-    let mut open = unresolved_entries(run, &begun);
-    let asked = begun.iter().filter(|(row, at)| needs_effect_check(row, at, unwind.undo));
-    open.extend(asked.map(|(_, at)| WorkItem::Resolve(at.clone())));
-    if !open.is_empty() {
-        return open;
+    let started = lists::started_steps(run);
+    let mut unresolved = unresolved_entries(run, &started);
+    let to_check = started.iter().filter(|(state, located)| needs_effect_check(state, located, unwind.undo));
+    unresolved.extend(to_check.map(|(_, located)| WorkItem::Resolve(located.clone())));
+    if !unresolved.is_empty() {
+        return unresolved;
     }
     // A step whose effect is unknown may still be running, so park unless the run was abandoned.
-    let doubted = begun.iter().find_map(|(row, at)| match &row.stage {
+    let doubted = started.iter().find_map(|(state, located)| match &state.stage {
         StepStatus::Doubted { why } if !unwind.is_abandoned() => {
-            Some((at.path.clone(), why.clone()))
+            Some((located.path.clone(), why.clone()))
         }
         StepStatus::Doubted { .. }
         | StepStatus::Started
@@ -166,43 +166,43 @@ fn rollback_work<'r>(
     if let Some(found) = doubted {
         return vec![WorkItem::Park(explain_parking(run, &[unknown_result_message(run, &found)]))];
     }
-    let inner = begun.iter().filter(|(_, at)| !at.scope().is_root());
-    let undo = begun.iter().filter(|_| unwind.undo);
-    let outer = begun.iter().filter(|(_, at)| at.scope().is_root());
-    let order = inner.map(|step| (step, CleanupList::Finally));
+    let nested = started.iter().filter(|(_, located)| !located.scope().is_root());
+    let undo = started.iter().filter(|_| unwind.undo);
+    let top_level = started.iter().filter(|(_, located)| located.scope().is_root());
+    let order = nested.map(|step| (step, CleanupList::Finally));
     let order = order.chain(undo.map(|step| (step, CleanupList::Undo)));
-    let (mut not_undone, mut left_out) = (Vec::new(), Vec::new());
-    for ((row, at), list) in order.chain(outer.map(|step| (step, CleanupList::Finally))) {
-        let (about, listed) =
-            (StepTarget::of(row, at), lists::cleanup_progress(run, row, at, list));
-        if list == CleanupList::Undo && !matches!(listed, CleanupProgress::Clear) {
-            let first = EntryKey { step: at.path.clone(), list, index: 0 };
-            let may_wait =
-                blocked == UndoBlockingRule::ByAllThatStands && !run.entries.contains_key(&first);
-            if not_undone.iter().any(|(of, _)| about.undo_depends_on(*of))
-                || (may_wait && left_out.iter().any(|of| about.undo_depends_on(*of)))
+    let (mut failed_undos, mut blocked_undos) = (Vec::new(), Vec::new());
+    for ((state, located), list) in order.chain(top_level.map(|step| (step, CleanupList::Finally))) {
+        let (target, progress) =
+            (StepTarget::of(state, located), lists::cleanup_progress(run, state, located, list));
+        if list == CleanupList::Undo && !matches!(progress, CleanupProgress::Clear) {
+            let first_entry = EntryKey { step: located.path.clone(), list, index: 0 };
+            let waits_for_blocked_undos =
+                blocking_rule == UndoBlockingRule::ByFailedOrBlocked && !run.entries.contains_key(&first_entry);
+            if failed_undos.iter().any(|(later, _)| target.undo_depends_on(*later))
+                || (waits_for_blocked_undos && blocked_undos.iter().any(|later| target.undo_depends_on(*later)))
             {
                 // A later change that depends on this one is still in place, so keep this one too.
-                left_out.push(about);
+                blocked_undos.push(target);
                 continue;
             }
         }
-        match listed {
-            CleanupProgress::Next(todo) => return vec![todo],
+        match progress {
+            CleanupProgress::Next(work) => return vec![work],
             CleanupProgress::Broken(broken) if broken.is_doubt && !unwind.is_abandoned() => {
                 return vec![WorkItem::Park(explain_parking(run, &[broken.why]))];
             }
             CleanupProgress::Broken(broken) if list == CleanupList::Undo => {
-                not_undone.push((about, broken.why));
+                failed_undos.push((target, broken.why));
             }
             CleanupProgress::Clear | CleanupProgress::Broken(_) => {} // a failed entry ends its own list
         }
     }
-    if !not_undone.is_empty() && !unwind.is_abandoned() {
-        let causes: Vec<String> = not_undone.into_iter().map(|(_, why)| why).collect();
+    if !failed_undos.is_empty() && !unwind.is_abandoned() {
+        let causes: Vec<String> = failed_undos.into_iter().map(|(_, why)| why).collect();
         return vec![WorkItem::Park(explain_parking(run, &causes))];
     }
-    let broken = run.entries.values().any(|row| row.stage.is_broken());
+    let broken = run.entries.values().any(|state| state.stage.is_broken());
     let outcome = if broken { Outcome::Failed } else { unwind.outcome };
     vec![WorkItem::Finish(outcome, Some(unwind.failure.clone()))]
 }
@@ -217,8 +217,8 @@ enum StepTarget<'r> {
 }
 
 impl<'r> StepTarget<'r> {
-    fn of(row: &'r StepRun, at: &LocatedStep<'r>) -> Self {
-        match (&at.step.kind, at.step.kind.target_member(&row.args)) {
+    fn of(state: &'r StepRun, located: &LocatedStep<'r>) -> Self {
+        match (&located.step.kind, located.step.kind.target_member(&state.args)) {
             (_, Some(member)) => Self::Member(member),
             (StepKind::Action(call), None) if call.traits.stateless => Self::Service,
             (_, None) => Self::Anything,
@@ -238,11 +238,11 @@ impl<'r> StepTarget<'r> {
 }
 
 /// Whether a step's actual effect must be checked before the rollback continues.
-fn needs_effect_check(row: &StepRun, at: &LocatedStep<'_>, undo: bool) -> bool {
-    let may_have_acted = match &row.stage {
+fn needs_effect_check(state: &StepRun, located: &LocatedStep<'_>, undo: bool) -> bool {
+    let may_have_acted = match &state.stage {
         StepStatus::Started => true,
-        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => undo && !row.asked,
+        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => undo && !state.asked,
         StepStatus::Done { .. } | StepStatus::Skipped | StepStatus::Disproved => false,
     };
-    may_have_acted && matches!(at.step.kind, StepKind::Action(_))
+    may_have_acted && matches!(located.step.kind, StepKind::Action(_))
 }

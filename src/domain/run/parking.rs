@@ -14,8 +14,8 @@ pub(super) fn explain_parking(run: &Run, causes: &[String]) -> ParkingExplanatio
     let mut sentences: Vec<String> =
         causes.iter().map(|cause| cause.trim_end_matches('.').to_owned()).collect();
     // An earlier failure that the run tolerated is often the root cause.
-    for (path, row) in &run.steps {
-        if let StepStatus::Failed { failure, .. } = &row.stage
+    for (path, state) in &run.steps {
+        if let StepStatus::Failed { failure, .. } = &state.stage
             && !sentences.iter().any(|cause| cause.contains(&path.to_string()))
         {
             let message = failure.message.trim_end_matches('.');
@@ -60,7 +60,7 @@ pub fn pending_cleanup_lines_except(
 /// Whether a run is parked only because a top-level `finally` entry failed or has an unknown result. All its steps are
 /// done and verified.
 pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
-    let mut broken = run.entries.iter().filter(|(_, row)| row.stage.is_broken());
+    let mut broken = run.entries.iter().filter(|(_, state)| state.stage.is_broken());
     run.parked.is_some()
         && run.unwind.is_none()
         && broken.any(|(key, _)| key.list == CleanupList::Finally && key.step.scope().is_root())
@@ -69,18 +69,18 @@ pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
 /// The `undo` and `finally` entries that apply and are neither done nor skipped.
 pub fn pending_cleanup_entries(run: &Run) -> Vec<(EntryKey, &CleanupEntry)> {
     let mut out = Vec::new();
-    let stays = run.past_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
-    for (row, at) in lists::started_steps(run).into_iter().rev() {
+    let keeps_changes = run.past_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
+    for (state, located) in lists::started_steps(run).into_iter().rev() {
         for list in [CleanupList::Finally, CleanupList::Undo] {
-            if !lists::needs_cleanup(row, list) || (list == CleanupList::Undo && stays) {
+            if !lists::needs_cleanup(state, list) || (list == CleanupList::Undo && keeps_changes) {
                 continue;
             }
-            let entries = lists::cleanup_entries(&at, list).iter().enumerate();
+            let entries = lists::cleanup_entries(&located, list).iter().enumerate();
             let entries = entries
-                .map(|(index, entry)| (EntryKey { step: at.path.clone(), list, index }, entry));
+                .map(|(index, entry)| (EntryKey { step: located.path.clone(), list, index }, entry));
             out.extend(entries.filter(|(key, _)| {
-                let stage = run.entries.get(key).map(|row| &row.stage);
-                !matches!(stage, Some(StepStatus::Done { .. } | StepStatus::Skipped))
+                let status = run.entries.get(key).map(|state| &state.stage);
+                !matches!(status, Some(StepStatus::Done { .. } | StepStatus::Skipped))
             }));
         }
     }

@@ -79,9 +79,9 @@ impl Path {
 
     /// Whether the path is `step` or lies within one of its iterations or its called playbook.
     pub fn belongs_to_step(&self, step: &Self) -> bool {
-        let Some((last, around)) = step.0.split_last() else { return true };
-        self.0.starts_with(around)
-            && self.0.get(around.len()).is_some_and(|seg| {
+        let Some((last, enclosing)) = step.0.split_last() else { return true };
+        self.0.starts_with(enclosing)
+            && self.0.get(enclosing.len()).is_some_and(|seg| {
                 seg.name == last.name && (last.item.is_none() || seg.item == last.item)
             })
     }
@@ -147,21 +147,21 @@ impl FromStr for Path {
         if text.is_empty() {
             return Ok(Self::root());
         }
-        let wrong = || PathError(text.to_owned());
+        let invalid = || PathError(text.to_owned());
         let mut rest = text.chars();
         let mut segs = Vec::new();
         loop {
             let (name, end) =
-                read_escaped_token(&mut rest, &['.', '['], &[']']).ok_or_else(wrong)?;
+                read_escaped_token(&mut rest, &['.', '['], &[']']).ok_or_else(invalid)?;
             if name.is_empty() {
-                return Err(wrong());
+                return Err(invalid());
             }
             let mut item = None;
             let mut end = end;
             if end == Some('[') {
                 let (inside, closed) =
-                    read_escaped_token(&mut rest, &[']'], &[]).ok_or_else(wrong)?;
-                closed.ok_or_else(wrong)?;
+                    read_escaped_token(&mut rest, &[']'], &[]).ok_or_else(invalid)?;
+                closed.ok_or_else(invalid)?;
                 item = Some(Arc::from(inside));
                 end = rest.next();
             }
@@ -169,7 +169,7 @@ impl FromStr for Path {
             match end {
                 None => return Ok(Self(segs)),
                 Some('.') => {}
-                Some(_) => return Err(wrong()),
+                Some(_) => return Err(invalid()),
             }
         }
     }

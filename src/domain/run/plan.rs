@@ -46,9 +46,11 @@ pub struct RequestedRunSettings {
     pub labels: Vec<(String, String)>,
     /// The description of the cluster pause that the operator overrode to start this run. A later pause still applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME overridden_pause")]
     pub pause: Option<String>,
     /// The end of the maintenance window that the operator overrode to start this run. A later window still applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME overridden_maintenance_end")]
     pub maintenance: Option<Time>,
     /// Whether this is a routine run, such as a backup or drill, even if it was started manually. A routine run is not
     /// a repair, and is cancelled when a repair needs the cluster.
@@ -74,6 +76,7 @@ pub struct Plan {
     pub destroys: DestructionLevel,
     /// The members that the run may destroy, if the playbook destroys members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[deprecated(note = "RENAME members_at_risk")]
     pub destroyed: Vec<MemberName>,
     /// The time limit of the whole run, excluding approval waits, `undo` and finalizers.
     #[serde(with = "time::duration")]
@@ -94,9 +97,11 @@ pub struct Plan {
     pub nodes: BTreeMap<NodeName, Arc<str>>,
     /// A digest of the members' addresses and directories at planning time. See [`Plan::matches_inventory`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME locations_digest")]
     pub places: Option<String>,
     /// The settings of a manual or scheduled run; `None` if a response started it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME manual_or_scheduled")]
     pub ordered: Option<RequestedRunSettings>,
     /// The run's locks, and the nodes that it may disrupt.
     #[serde(default, skip_serializing_if = "RunScope::is_default")]
@@ -179,10 +184,10 @@ impl Plan {
         let mut digest = Sha256::new();
         let mut add = |text: &str| digest.update([text, "\0"].concat());
         add(&inventory.etcd.backups.dir.to_string_lossy());
-        let named = |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
+        let member_by_name = |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
         // Discovered members change without a change of the configuration, and a run keeps nothing on them.
         let listed = self.members.iter().filter(|_| inventory.etcd.discovery.is_none());
-        for member in listed.filter_map(named) {
+        for member in listed.filter_map(member_by_name) {
             let address =
                 inventory.hosts.get(&member.host).and_then(|host| host.address.as_deref());
             for text in [&member.peer, member.host.as_str(), address.unwrap_or_default()] {
@@ -205,16 +210,16 @@ impl Plan {
         mut given: BTreeMap<String, Value>,
     ) -> Result<BTreeMap<String, Value>, Vec<String>> {
         let mut accepted = BTreeMap::new();
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         for param in params {
             match self.validate_param(param, given.remove(&param.name)) {
                 Ok(Some(value)) => drop(accepted.insert(param.name.clone(), value)),
                 Ok(None) => {}
-                Err(why) => wrong.push(why),
+                Err(why) => errors.push(why),
             }
         }
-        wrong.extend(given.keys().map(|name| format!("{playbook} has no parameter `{name}`")));
-        if wrong.is_empty() { Ok(accepted) } else { Err(wrong) }
+        errors.extend(given.keys().map(|name| format!("{playbook} has no parameter `{name}`")));
+        if errors.is_empty() { Ok(accepted) } else { Err(errors) }
     }
 
     fn validate_param(&self, param: &Param, given: Option<Value>) -> Result<Option<Value>, String> {
@@ -264,21 +269,21 @@ impl Plan {
 
     /// Whether the run is one of the cluster's scheduled routines.
     pub fn is_routine(&self) -> bool {
-        self.ordered.as_ref().is_some_and(|ordered| ordered.is_routine)
+        self.ordered.as_ref().is_some_and(|settings| settings.is_routine)
     }
 
     /// The step at a path; the loop for one of its iterations.
     pub fn step(&self, path: &Path) -> Option<&Step> {
-        let (last, around) = path.segs().split_last()?;
+        let (last, enclosing) = path.segs().split_last()?;
         let mut steps = self.steps.as_slice();
-        for seg in around {
+        for seg in enclosing {
             let step = steps.iter().find(|step| *step.name == *seg.name)?;
             let is_loop = matches!(step.kind, StepKind::Foreach { .. });
             steps = nested_steps(step).filter(|_| is_loop == seg.item.is_some())?;
         }
         let step = steps.iter().find(|step| *step.name == *last.name)?;
-        let fits = last.item.is_none() || matches!(step.kind, StepKind::Foreach { .. });
-        fits.then_some(step)
+        let is_valid_path = last.item.is_none() || matches!(step.kind, StepKind::Foreach { .. });
+        is_valid_path.then_some(step)
     }
 }
 
@@ -291,8 +296,8 @@ fn plan_hosts(
 ) -> Vec<HostName> {
     let named = params.iter().filter(|param| matches!(param.ty, ParamType::Node | ParamType::Host));
     let named = named.filter_map(|param| given.get(&param.name).or(param.default.as_ref()));
-    let of_nodes = named.filter_map(|name| nodes?.nodes.get(name.as_str()?)?.host.as_ref());
-    let mut hosts: Vec<HostName> = inventory.hosts.keys().chain(of_nodes).cloned().collect();
+    let node_hosts = named.filter_map(|name| nodes?.nodes.get(name.as_str()?)?.host.as_ref());
+    let mut hosts: Vec<HostName> = inventory.hosts.keys().chain(node_hosts).cloned().collect();
     hosts.sort();
     hosts.dedup();
     hosts

@@ -10,7 +10,7 @@ use crate::base::{id::MemberName, text};
 pub enum ApprovalCause {
     /// A guard objects, such as the loss budget.
     Guard,
-    /// The disruption budget has no room, or the circuit breaker is open.
+    /// The disruption budget is used up, or the circuit breaker is open.
     Budget,
     /// A power action may reach the wrong machine, or one that is off on purpose.
     Power,
@@ -20,7 +20,7 @@ pub enum ApprovalCause {
     Stopped,
     /// The monitoring is down.
     Monitoring,
-    /// A silence may hold the incident.
+    /// An Alertmanager silence may cover the incident's alerts.
     Silence,
     /// The alert may be about another cluster.
     AlertOrigin,

@@ -27,30 +27,30 @@ use crate::rules::playbook::model::{OnError, StepKind, nested_steps};
 
 /// The paths to retry when this parked run is resumed.
 pub fn paths_to_retry(run: &Run) -> Vec<Path> {
-    let broken = run.entries.iter().filter(|(_, row)| row.stage.is_broken());
+    let broken = run.entries.iter().filter(|(_, state)| state.stage.is_broken());
     if run.unwind.is_some() {
         // During a rollback, retry only broken entries and doubted steps.
         let doubted =
-            run.steps.iter().filter(|(_, row)| matches!(row.stage, StepStatus::Doubted { .. }));
+            run.steps.iter().filter(|(_, state)| matches!(state.stage, StepStatus::Doubted { .. }));
         let doubted = doubted.map(|(path, _)| path.clone());
         return sorted_unique(broken.map(|(key, _)| key.step.clone()).chain(doubted).collect());
     }
-    let found = forward::walk_plan(run, &BTreeSet::new());
-    let mut paths: Vec<Path> = found.doubted.into_iter().map(|(path, _)| path).collect();
+    let walk = forward::walk_plan(run, &BTreeSet::new());
+    let mut paths: Vec<Path> = walk.doubted.into_iter().map(|(path, _)| path).collect();
     paths.extend(
         broken.filter(|(key, _)| key.list == CleanupList::Finally).map(|(key, _)| key.step.clone()),
     );
-    for (path, _) in &found.failed {
+    for (path, _) in &walk.failed {
         paths.push(path.clone());
         paths.extend(preceding_read_only_steps(run, path));
         paths.extend(tolerated_failure_retries(run, &path.scope(), Some(path)));
     }
     // A denied approval parks the run even in a loop with `on_error: continue`.
-    let refused = run
+    let denied_approval = run
         .ask
         .as_ref()
         .filter(|(path, _)| run.approval_failure().is_some() && is_approve_step(run, path));
-    paths.extend(refused.map(|(path, _)| path.clone()));
+    paths.extend(denied_approval.map(|(path, _)| path.clone()));
     if run.unverified.is_some() {
         paths.extend(tolerated_failure_retries(run, &Path::root(), None));
     }
@@ -64,16 +64,16 @@ fn sorted_unique(paths: Vec<Path>) -> Vec<Path> {
 /// The position of the point-of-no-return step in the order in which steps started, or `None` if the run has not passed
 /// it. No earlier step is retried.
 fn point_of_no_return_order(run: &Run) -> Option<usize> {
-    run.past_return.as_ref().and_then(|path| run.steps.get(path)).map(|row| row.order)
+    run.past_return.as_ref().and_then(|path| run.steps.get(path)).map(|state| state.order)
 }
 
 /// Whether the run has passed its point of no return and this path began before it, so that it must not be retried.
 /// False for a step with a cleanup entry that failed or has an unknown result, because only that entry runs again.
 pub(super) fn precedes_point_of_no_return(run: &Run, path: &Path) -> bool {
-    let Some(floor) = point_of_no_return_order(run) else { return false };
-    let entries = run.entries.iter().any(|(key, row)| key.step == *path && row.stage.is_broken());
-    let first = step_states_under(run, path).map(|(_, row)| row.order).min();
-    !entries && first.is_some_and(|first| first < floor)
+    let Some(no_return_order) = point_of_no_return_order(run) else { return false };
+    let has_broken_entry = run.entries.iter().any(|(key, state)| key.step == *path && state.stage.is_broken());
+    let first = step_states_under(run, path).map(|(_, state)| state.order).min();
+    !has_broken_entry && first.is_some_and(|first| first < no_return_order)
 }
 
 /// The states of a step, or of all steps in an iteration, loop or call.
@@ -81,11 +81,11 @@ fn step_states_under<'r>(
     run: &'r Run,
     path: &'r Path,
 ) -> impl Iterator<Item = (&'r Path, &'r StepRun)> {
-    run.steps.iter().filter(move |(of, _)| of.belongs_to_step(path))
+    run.steps.iter().filter(move |(step, _)| step.belongs_to_step(path))
 }
 
-fn is_done_without_change(row: &StepRun) -> bool {
-    matches!(row.stage, StepStatus::Done { changed: false, .. })
+fn is_done_without_change(state: &StepRun) -> bool {
+    matches!(state.stage, StepStatus::Done { changed: false, .. })
 }
 
 fn is_approve_step(run: &Run, path: &Path) -> bool {
@@ -98,73 +98,73 @@ fn has_until(run: &Run, path: &Path) -> bool {
 }
 
 fn has_requested_approval(run: &Run, path: &Path) -> bool {
-    run.ask.as_ref().is_some_and(|(asked, _)| asked == path)
+    run.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path)
 }
 
 /// The steps that ran directly before a failed step and changed nothing. They run again, because the failed step
 /// depends on what they read.
 fn preceding_read_only_steps(run: &Run, failed: &Path) -> Vec<Path> {
-    let Some(order) = run.steps.get(failed).map(|row| row.order) else { return Vec::new() };
-    let (scope, floor) = (failed.scope(), point_of_no_return_order(run));
+    let Some(order) = run.steps.get(failed).map(|state| state.order) else { return Vec::new() };
+    let (scope, no_return_order) = (failed.scope(), point_of_no_return_order(run));
     let mut before: Vec<_> =
-        step_states_under(run, &scope).filter(|(_, row)| row.order < order).collect();
-    before.sort_unstable_by_key(|(_, row)| std::cmp::Reverse(row.order));
-    let result = before.into_iter().take_while(|(path, row)| {
-        is_done_without_change(row)
+        step_states_under(run, &scope).filter(|(_, state)| state.order < order).collect();
+    before.sort_unstable_by_key(|(_, state)| std::cmp::Reverse(state.order));
+    let read_only = before.into_iter().take_while(|(path, state)| {
+        is_done_without_change(state)
             && path.scope() == scope
             && !has_requested_approval(run, path)
-            && floor.is_none_or(|floor| row.order > floor)
+            && no_return_order.is_none_or(|no_return_order| state.order > no_return_order)
     });
-    result.map(|(path, _)| path.clone()).collect()
+    read_only.map(|(path, _)| path.clone()).collect()
 }
 
 /// The paths to retry for the failures within `scope` that `on_error: continue` tolerated, other than `cause`. Later
 /// steps that were skipped or changed nothing are included, because the retry makes their results stale. A failure is
 /// not retried if a later step changed something, because that would reorder the repair.
 fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
-    let failed = step_states_under(run, scope).filter(|(path, row)| {
-        matches!(row.stage, StepStatus::Failed { last: true, .. }) && Some(*path) != cause
+    let failed = step_states_under(run, scope).filter(|(path, state)| {
+        matches!(state.stage, StepStatus::Failed { last: true, .. }) && Some(*path) != cause
     });
-    let mut units: Vec<(Path, Path)> = failed
+    let mut tolerated: Vec<(Path, Path)> = failed
         .filter_map(|(path, _)| Some((tolerating_ancestor(run, path)?, path.clone())))
-        .filter(|(unit, _)| unit != scope && unit.is_in(scope))
+        .filter(|(tolerating_scope, _)| tolerating_scope != scope && tolerating_scope.is_in(scope))
         .collect();
-    units.sort();
-    let is_other = |path: &Path| !units.iter().any(|(unit, _)| path.belongs_to_step(unit));
+    tolerated.sort();
+    let is_outside_tolerated = |path: &Path| !tolerated.iter().any(|(tolerating_scope, _)| path.belongs_to_step(tolerating_scope));
     let has_changed =
-        |(path, row): (&Path, &StepRun)| !(changed_nothing(row) || run.only_reads(path));
+        |(path, state): (&Path, &StepRun)| !(changed_nothing(state) || run.only_reads(path));
     let mut paths = Vec::new();
-    for (unit, leaf) in &units {
-        let Some(first) = step_states_under(run, unit).map(|(_, row)| row.order).min() else {
+    for (tolerating_scope, failed_step) in &tolerated {
+        let Some(first_order) = step_states_under(run, tolerating_scope).map(|(_, state)| state.order).min() else {
             continue;
         };
-        if point_of_no_return_order(run).is_some_and(|floor| first <= floor)
-            || is_finalized_between(run, unit, scope)
+        if point_of_no_return_order(run).is_some_and(|no_return_order| first_order <= no_return_order)
+            || is_finalized_between(run, tolerating_scope, scope)
         {
             continue;
         }
-        let whole = unit.loop_of_iteration().unwrap_or_else(|| unit.clone());
-        let after: Vec<_> = step_states_under(run, scope)
-            .filter(|(path, row)| row.order > first && !path.belongs_to_step(&whole))
-            .filter(|(path, _)| Some(*path) != cause && is_other(path))
+        let loop_or_step = tolerating_scope.loop_of_iteration().unwrap_or_else(|| tolerating_scope.clone());
+        let later_steps: Vec<_> = step_states_under(run, scope)
+            .filter(|(path, state)| state.order > first_order && !path.belongs_to_step(&loop_or_step))
+            .filter(|(path, _)| Some(*path) != cause && is_outside_tolerated(path))
             .collect();
         // Do not retry a failed item of a loop with `until` once a later item has run without failing, because that
         // item may already have achieved the loop's goal.
-        let is_overtaken = has_until(run, &whole)
-            && step_states_under(run, &whole)
-                .any(|(path, row)| row.order > first && is_other(path));
-        let is_in_the_way =
+        let has_later_item_run = has_until(run, &loop_or_step)
+            && step_states_under(run, &loop_or_step)
+                .any(|(path, state)| state.order > first_order && is_outside_tolerated(path));
+        let blocks_retry =
             |step: &(&Path, &StepRun)| has_changed(*step) && !is_order_independent(run, step.0);
-        if is_overtaken || after.iter().any(is_in_the_way) {
+        if has_later_item_run || later_steps.iter().any(blocks_retry) {
             continue;
         }
-        paths.extend(retry_paths_for_failure(run, unit, leaf));
-        let result = after.iter().filter(|(path, row)| {
-            (is_done_without_change(row) || row.stage == StepStatus::Skipped)
+        paths.extend(retry_paths_for_failure(run, tolerating_scope, failed_step));
+        let stale = later_steps.iter().filter(|(path, state)| {
+            (is_done_without_change(state) || state.stage == StepStatus::Skipped)
                 && !has_requested_approval(run, path)
         });
-        let result = result.map(|(path, _)| outermost_loop_or_call(path, scope, &whole));
-        paths.extend(result.filter(|whole| !step_states_under(run, whole).any(has_changed)));
+        let stale = stale.map(|(path, _)| outermost_loop_or_call(path, scope, &loop_or_step));
+        paths.extend(stale.filter(|loop_or_step| !step_states_under(run, loop_or_step).any(has_changed)));
     }
     paths
 }
@@ -179,112 +179,112 @@ fn is_order_independent(run: &Run, path: &Path) -> bool {
 }
 
 /// Whether a step certainly changed nothing. One that may have changed the cluster blocks the retry of earlier steps.
-fn changed_nothing(row: &StepRun) -> bool {
-    match &row.stage {
+fn changed_nothing(state: &StepRun) -> bool {
+    match &state.stage {
         StepStatus::Done { changed, .. } => !changed,
         StepStatus::Skipped | StepStatus::Disproved => true,
-        StepStatus::Failed { .. } => !row.started,
+        StepStatus::Failed { .. } => !state.started,
         StepStatus::Started | StepStatus::Doubted { .. } => false,
     }
 }
 
 /// The innermost step, iteration or call whose `on_error: continue` tolerated this failure.
 fn tolerating_ancestor(run: &Run, failed: &Path) -> Option<Path> {
-    let goes_on =
+    let continues_on_error =
         |path: &Path| run.plan.step(path).is_some_and(|step| step.on_error == OnError::Continue);
-    let mut unit = failed.clone();
-    while !unit.is_root() {
-        if goes_on(&unit) {
-            return Some(unit);
+    let mut ancestor = failed.clone();
+    while !ancestor.is_root() {
+        if continues_on_error(&ancestor) {
+            return Some(ancestor);
         }
-        unit = unit.scope();
+        ancestor = ancestor.scope();
     }
     None
 }
 
-/// Whether a loop iteration or call that contains `unit` and lies inside `scope` has run its `finally` entries. If so,
-/// it has ended and `unit` cannot be retried.
-fn is_finalized_between(run: &Run, unit: &Path, scope: &Path) -> bool {
-    let mut around = unit.scope();
-    while around != *scope && !around.is_root() {
-        if lists::has_scope_ended(run, &around) {
+/// Whether a loop iteration or call that contains `tolerating_scope` and lies inside `scope` has run its `finally`
+/// entries. If so, it has ended and `tolerating_scope` cannot be retried.
+fn is_finalized_between(run: &Run, tolerating_scope: &Path, scope: &Path) -> bool {
+    let mut enclosing = tolerating_scope.scope();
+    while enclosing != *scope && !enclosing.is_root() {
+        if lists::has_scope_ended(run, &enclosing) {
             return true;
         }
-        around = around.scope();
+        enclosing = enclosing.scope();
     }
     false
 }
 
-/// The paths to retry for the failed step `leaf`. `unit` is the step, iteration or call whose `on_error: continue`
+/// The paths to retry for `failed_step`. `tolerating_scope` is the step, iteration or call whose `on_error: continue`
 /// tolerated the failure.
 ///
 /// An iteration or call whose finalizers all ran restarts from its beginning. If a finalizer was skipped, for example
 /// because the member joined after all, it continues at the failed step with its finalizers pending again. An iteration
 /// or call without finalizers also continues at the failed step. In those two cases the preceding read-only steps run
 /// again first, because an operator may have done the remaining work by hand.
-fn retry_paths_for_failure(run: &Run, unit: &Path, leaf: &Path) -> Vec<Path> {
-    let mut cleaned = None;
-    let mut scope = leaf.clone();
-    while scope != *unit && !scope.is_root() {
+fn retry_paths_for_failure(run: &Run, tolerating_scope: &Path, failed_step: &Path) -> Vec<Path> {
+    let mut ended_scope = None;
+    let mut scope = failed_step.clone();
+    while scope != *tolerating_scope && !scope.is_root() {
         scope = scope.scope();
         if lists::has_scope_ended(run, &scope) {
-            cleaned = Some(scope.clone());
+            ended_scope = Some(scope.clone());
         }
     }
-    let Some(cleaned) = cleaned else {
-        return [preceding_read_only_steps(run, leaf), vec![leaf.clone()]].concat();
+    let Some(ended_scope) = ended_scope else {
+        return [preceding_read_only_steps(run, failed_step), vec![failed_step.clone()]].concat();
     };
     // the finalizers of the scopes that the failure ended
-    let ended = |key: &EntryKey| {
+    let is_ended_finalizer = |key: &EntryKey| {
         let scope = key.step.scope();
-        key.list == CleanupList::Finally && scope.is_in(&cleaned) && leaf.is_in(&scope)
+        key.list == CleanupList::Finally && scope.is_in(&ended_scope) && failed_step.is_in(&scope)
     };
-    let finalizers: Vec<_> = run.entries.iter().filter(|(key, _)| ended(key)).collect();
-    if !finalizers.iter().any(|(_, row)| row.stage == StepStatus::Skipped) {
-        return vec![cleaned];
+    let finalizers: Vec<_> = run.entries.iter().filter(|(key, _)| is_ended_finalizer(key)).collect();
+    if !finalizers.iter().any(|(_, state)| state.stage == StepStatus::Skipped) {
+        return vec![ended_scope];
     }
     finalizers
         .into_iter()
         .map(|(key, _)| key.step.clone())
-        .chain([leaf.clone()])
-        .chain(preceding_read_only_steps(run, leaf))
+        .chain([failed_step.clone()])
+        .chain(preceding_read_only_steps(run, failed_step))
         .collect()
 }
 
 /// Widens a path that is to be retried to the loop or call that contains it and lies directly in `scope`, so that this
-/// reruns as a whole. Returns `path` unchanged if there is no such loop or call, or if it also contains the path `not`.
-fn outermost_loop_or_call(path: &Path, scope: &Path, not: &Path) -> Path {
+/// reruns as a whole. Returns `path` unchanged if there is no such loop or call, or if it also contains `excluded`.
+fn outermost_loop_or_call(path: &Path, scope: &Path, excluded: &Path) -> Path {
     let seg = path.segs().get(scope.segs().len());
-    let whole = seg.map(|seg| scope.step(std::sync::Arc::clone(&seg.name)));
-    whole
-        .filter(|whole| whole != path && !not.belongs_to_step(whole))
+    let outermost = seg.map(|seg| scope.step(std::sync::Arc::clone(&seg.name)));
+    outermost
+        .filter(|outermost| outermost != path && !excluded.belongs_to_step(outermost))
         .unwrap_or_else(|| path.clone())
 }
 
 /// Resets the run's state so that a journaled retry path runs again.
 pub(super) fn reset_for_retry(run: &mut Run, path: &Path) {
-    let broken = |key: &EntryKey, row: &StepRun| key.step == *path && row.stage.is_broken();
-    let entries = run.entries.iter().any(|(key, row)| broken(key, row));
-    if entries || run.unwind.is_some() {
-        run.entries.retain(|key, row| !broken(key, row));
+    let is_broken_entry = |key: &EntryKey, state: &StepRun| key.step == *path && state.stage.is_broken();
+    let has_broken_entry = run.entries.iter().any(|(key, state)| is_broken_entry(key, state));
+    if has_broken_entry || run.unwind.is_some() {
+        run.entries.retain(|key, state| !is_broken_entry(key, state));
         let doubted =
-            run.steps.get_mut(path).filter(|row| matches!(row.stage, StepStatus::Doubted { .. }));
-        if let Some(row) = doubted.filter(|_| !entries) {
-            row.stage = StepStatus::Started;
+            run.steps.get_mut(path).filter(|state| matches!(state.stage, StepStatus::Doubted { .. }));
+        if let Some(state) = doubted.filter(|_| !has_broken_entry) {
+            state.stage = StepStatus::Started;
         }
         return;
     }
-    let holds_steps = run.plan.step(path).and_then(nested_steps).is_some();
+    let is_loop_or_call = run.plan.step(path).and_then(nested_steps).is_some();
     run.entries.retain(|key, _| !key.step.belongs_to_step(path));
     // If `until` ended a loop that contains the retried path, reopen that loop, so that it evaluates `until` again.
-    run.stopped.retain(|looped, _| !path.belongs_to_step(looped));
-    if holds_steps {
-        for of in run.steps.clone().keys().filter(|of| of.belongs_to_step(path)) {
-            run.steps.remove_mut(of);
+    run.stopped.retain(|loop_path, _| !path.belongs_to_step(loop_path));
+    if is_loop_or_call {
+        for other in run.steps.clone().keys().filter(|other| other.belongs_to_step(path)) {
+            run.steps.remove_mut(other);
         }
-        run.items.retain(|of, _| !of.belongs_to_step(path));
-        run.stopped.retain(|of, _| !of.belongs_to_step(path));
-        run.calls.retain(|of, _| !of.belongs_to_step(path));
+        run.items.retain(|other, _| !other.belongs_to_step(path));
+        run.stopped.retain(|other, _| !other.belongs_to_step(path));
+        run.calls.retain(|other, _| !other.belongs_to_step(path));
         return;
     }
     if is_approve_step(run, path) {
@@ -295,15 +295,15 @@ pub(super) fn reset_for_retry(run: &mut Run, path: &Path) {
         run.steps.remove_mut(path);
         return;
     }
-    let Some(row) = run.steps.get_mut(path) else { return };
-    match &mut row.stage {
+    let Some(state) = run.steps.get_mut(path) else { return };
+    match &mut state.stage {
         StepStatus::Failed { last, .. } => {
             *last = false;
-            row.forgiven = row.attempts;
+            state.forgiven = state.attempts;
         }
         StepStatus::Doubted { .. } => {
-            row.stage = StepStatus::Started;
-            row.forgiven = row.attempts;
+            state.stage = StepStatus::Started;
+            state.forgiven = state.attempts;
         }
         StepStatus::Done { changed: false, .. } | StepStatus::Skipped => {
             run.steps.remove_mut(path);

@@ -31,7 +31,7 @@ pub enum Lock {
     Host(HostName),
     /// The subject of a `custom` response, identified by its labels.
     Subject(Vec<(String, String)>),
-    /// The turn of the `host` and `custom` responses that have no `concurrency`, which run one at a time.
+    /// Shared by all `host` and `custom` responses that have no `concurrency`, so that they run one at a time.
     Serial,
 }
 
@@ -62,6 +62,7 @@ pub struct RunScope {
     pub disrupts: BTreeSet<NodeName>,
     /// Whether quorate returns the run's node to service afterwards. False for a run that an earlier version started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME returns_node_to_service")]
     pub returns_node: bool,
 }
 
@@ -92,16 +93,18 @@ impl RunScope {
     }
 
     /// Whether the run locks the whole cluster or the control plane.
+    #[deprecated(note = "RENAME locks_cluster_or_control_plane")]
     pub fn is_wide(&self) -> bool {
         self.is_exclusive() || self.includes_control_plane()
     }
 
     /// A lock of this scope that keeps a run with the scope `other` from starting.
+    #[deprecated(note = "RENAME conflicting_lock")]
     pub fn lock_against(&self, other: &Self) -> Option<&Lock> {
-        let is_total = self.is_exclusive() || other.is_exclusive();
+        let either_locks_cluster = self.is_exclusive() || other.is_exclusive();
         self.locks
             .iter()
-            .find(|lock| (is_total && !other.locks.is_empty()) || other.locks.contains(lock))
+            .find(|lock| (either_locks_cluster && !other.locks.is_empty()) || other.locks.contains(lock))
     }
 }
 
@@ -130,7 +133,7 @@ impl Run {
     /// Whether the run has started a step that needs its locks, or whose `undo` or `finally` needs them. From then on,
     /// it keeps its locks until it ends.
     pub(crate) fn has_used_locks(&self) -> bool {
-        let started = self.steps.iter().filter(|(_, row)| row.started);
+        let started = self.steps.iter().filter(|(_, state)| state.started);
         started.filter_map(|(path, _)| self.plan.step(path)).any(|step| {
             matches!(&step.kind, StepKind::Action(call) if call.needs_lock())
                 || step.undo.iter().chain(&step.finally).any(|entry| entry.call.needs_lock())
@@ -145,10 +148,10 @@ impl Run {
     /// The time between the run's start and its first step, and between its approval and the step that acted on it. The
     /// run spent that time in the queue, so it does not count against its timeout.
     pub(crate) fn queued_time(&self, now: Time) -> Duration {
-        let first_step = self.steps.values().map(|row| row.started_at).min();
-        let asked = self.ask.as_ref().zip(self.approval.as_ref());
-        let after_approval = asked.map_or(Duration::ZERO, |((path, _), approval)| {
-            self.steps.get(path).map_or(now, |row| row.started_at).since(approval.at)
+        let first_step = self.steps.values().map(|state| state.started_at).min();
+        let approved_request = self.ask.as_ref().zip(self.approval.as_ref());
+        let after_approval = approved_request.map_or(Duration::ZERO, |((path, _), approval)| {
+            self.steps.get(path).map_or(now, |state| state.started_at).since(approval.at)
         });
         let began = first_step.unwrap_or(now);
         // If the first step is the one that requested approval, its wait is already part of the other two times.

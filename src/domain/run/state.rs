@@ -73,6 +73,7 @@ impl StepStatus {
     }
 
     /// Whether the step failed permanently or is doubted.
+    #[deprecated(note = "RENAME is_doubted_or_permanently_failed")]
     pub fn is_broken(&self) -> bool {
         match self {
             Self::Failed { last, .. } => *last,
@@ -87,17 +88,21 @@ impl StepStatus {
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct StepRun {
     /// The current status.
+    #[deprecated(note = "RENAME status")]
     pub stage: StepStatus,
     /// The number of attempts, including those that failed before the action ran.
     pub attempts: u32,
     /// The number of attempts that no longer count against the limit, because an operator resumed the run.
+    #[deprecated(note = "RENAME attempts_before_resume")]
     pub forgiven: u32,
     /// Whether a start was ever journaled. If not, the step cannot have had any effect.
     pub started: bool,
     /// Whether an earlier attempt failed or was interrupted, and so may have taken effect. If a later attempt finds
     /// nothing to do, the step is still recorded as having changed something.
+    #[deprecated(note = "RENAME earlier_attempt_may_have_acted")]
     pub in_doubt: bool,
     /// Whether the step's actual effect was checked during the rollback.
+    #[deprecated(note = "RENAME checked_in_rollback")]
     pub asked: bool,
     /// Whether the step is a point of no return that was started, and no check has shown that it had no effect.
     pub irreversible: bool,
@@ -127,7 +132,7 @@ pub struct GrantedApproval {
     pub reason: String,
     /// The digest of the evidence that was approved.
     pub digest: String,
-    /// The most revisions that may be lost.
+    /// The most etcd revisions that may be lost.
     pub max_loss: Option<u64>,
     /// When the approval was given.
     pub at: Time,
@@ -170,6 +175,7 @@ pub struct Run {
     /// The run's ID.
     pub id: RunId,
     /// The positions of the run's records in the journal stream.
+    #[deprecated(note = "RENAME record_positions")]
     pub places: Vec<u64>,
     /// The incident that triggered the run.
     pub incident: Option<IncidentId>,
@@ -188,27 +194,35 @@ pub struct Run {
     /// Steps that have begun, by path.
     pub steps: SharedMap<Path, StepRun>,
     /// The `undo` and `finally` entries that have begun.
+    #[deprecated(note = "RENAME cleanup_entries")]
     pub entries: BTreeMap<EntryKey, StepRun>,
     /// The items of loops that have begun.
+    #[deprecated(note = "RENAME foreach_items")]
     pub items: BTreeMap<Path, Vec<Arc<str>>>,
     /// The loops that `until` stopped, each with its first skipped item.
+    #[deprecated(note = "RENAME stopped_loops")]
     pub stopped: BTreeMap<Path, Arc<str>>,
     /// The parameters of calls that have begun.
+    #[deprecated(note = "RENAME call_params")]
     pub calls: BTreeMap<Path, BTreeMap<String, Value>>,
     /// The members that this run stopped, masked or moved, each with its probe readings from before that. Verdicts use
     /// those readings, so that the run's own work does not look like a member failure.
     pub quiesced: QuiescedMembers,
     /// The open or answered approval request, and the step that made it.
+    #[deprecated(note = "RENAME approval_request")]
     pub ask: Option<(Path, ApprovalRequest)>,
     /// The approval, if the request was approved.
     pub approval: Option<GrantedApproval>,
-    /// The operator and the reason, if the request was denied.
+    /// The operator and the reason, if the request was denied or an operator stopped the run.
     pub denied: Option<(String, String)>,
     /// The time that does not count against the run's timeout: approval waits, and everything before the last resume.
+    #[deprecated(note = "RENAME exempt_from_timeout")]
     pub waited: Duration,
     /// The ID of the new etcd cluster, if this run created one.
+    #[deprecated(note = "RENAME built_cluster_id")]
     pub built: Option<EtcdId>,
     /// The first point of no return that was started and not disproved.
+    #[deprecated(note = "RENAME point_of_no_return")]
     pub past_return: Option<Path>,
     /// The data loss as known at the point of no return.
     pub loss: Option<Loss>,
@@ -219,10 +233,12 @@ pub struct Run {
     /// Whether `verify` held.
     pub verified: bool,
     /// Why `verify` did not hold in time.
+    #[deprecated(note = "RENAME verify_failure")]
     pub unverified: Option<Failure>,
     /// The outcome, first error and end time of a finished run.
     pub finished: Option<(Outcome, Option<Failure>, Time)>,
     /// When the open approval request was made. `None` if none is open.
+    #[deprecated(note = "RENAME request_open_since")]
     pub(super) asked_at: Option<Time>,
     /// When each approval request was made. Empty in a summary.
     pub(super) requested_at: Vec<Time>,
@@ -314,14 +330,14 @@ impl Run {
         self.steps
             .iter()
             .filter(|(path, _)| !self.only_affects_notifications(path))
-            .map(|(_, row)| row)
+            .map(|(_, state)| state)
     }
 
     /// The items of a loop, except those that `until` skipped.
-    pub fn loop_items(&self, looped: &Path) -> impl Iterator<Item = &Arc<str>> {
-        let stopped = self.stopped.get(looped);
-        let items = self.items.get(looped).into_iter().flatten();
-        items.take_while(move |item| Some(*item) != stopped)
+    pub fn loop_items(&self, loop_path: &Path) -> impl Iterator<Item = &Arc<str>> {
+        let first_skipped = self.stopped.get(loop_path);
+        let items = self.items.get(loop_path).into_iter().flatten();
+        items.take_while(move |item| Some(*item) != first_skipped)
     }
 
     /// Whether any step in a scope has begun.
@@ -346,30 +362,30 @@ impl Run {
 
     /// When the open request would have expired without its renewals. It identifies the request.
     pub fn first_request_expiry(&self) -> Option<Time> {
-        let (_, ask) = self.ask.as_ref()?;
+        let (_, request) = self.ask.as_ref()?;
         let first = self.approval_request_times().last().copied();
-        let renewed = self.asked_at.zip(first).map(|(last, first)| last.since(first));
-        Some(ask.until.before(renewed.unwrap_or_default()))
+        let extension = self.asked_at.zip(first).map(|(last, first)| last.since(first));
+        Some(request.until.before(extension.unwrap_or_default()))
     }
 
-    /// Whether a step has started whose kind of change matches `such`.
-    pub fn has_changed(&self, such: impl Fn(ChangeScope) -> bool) -> bool {
-        self.has_called(|_, changes| such(changes))
+    /// Whether a step has started whose kind of change matches `is_wanted`.
+    pub fn has_changed(&self, is_wanted: impl Fn(ChangeScope) -> bool) -> bool {
+        self.has_called(|_, changes| is_wanted(changes))
     }
 
-    /// Whether the run has started an action for which `such` returns true, given the action's name and what it
+    /// Whether the run has started an action for which `is_wanted` returns true, given the action's name and what it
     /// changes. A step is ignored if its only attempt was shown to have had no effect.
-    pub fn has_called(&self, such: impl Fn(&str, ChangeScope) -> bool) -> bool {
-        let was_void = |row: &StepRun| row.stage == StepStatus::Disproved && row.attempts == 1;
-        let begun = self.steps.iter().filter(|(_, row)| row.started && !was_void(row));
-        let mut kinds = begun.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
-        kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.action.as_str(), call.traits.changes)))
+    pub fn has_called(&self, is_wanted: impl Fn(&str, ChangeScope) -> bool) -> bool {
+        let had_no_effect = |state: &StepRun| state.stage == StepStatus::Disproved && state.attempts == 1;
+        let started = self.steps.iter().filter(|(_, state)| state.started && !had_no_effect(state));
+        let mut kinds = started.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
+        kinds.any(|kind| matches!(kind, StepKind::Action(call) if is_wanted(call.action.as_str(), call.traits.changes)))
     }
 
-    /// A started step whose action matches `such` and may have taken effect. A step does not count if its only attempt
-    /// was refused or found nothing to do.
-    pub fn step_with_possible_effect(&self, such: impl Fn(&str) -> bool) -> Option<&Path> {
-        let did_nothing = |row: &StepRun| match &row.stage {
+    /// A started step whose action matches `is_wanted` and may have taken effect. A step does not count if its only
+    /// attempt was refused or found nothing to do.
+    pub fn step_with_possible_effect(&self, is_wanted: impl Fn(&str) -> bool) -> Option<&Path> {
+        let did_nothing = |state: &StepRun| match &state.stage {
             StepStatus::Done { changed, .. } => !changed,
             StepStatus::Failed { failure, .. } => {
                 failure.did_nothing || failure.kind == ErrorKind::Denied
@@ -379,25 +395,25 @@ impl Run {
             | StepStatus::Skipped
             | StepStatus::Disproved => false,
         };
-        let begun = self.steps.iter().filter(|(_, row)| row.started);
+        let started = self.steps.iter().filter(|(_, state)| state.started);
         let mut paths =
-            begun.filter(|(_, row)| row.attempts > 1 || !did_nothing(row)).map(|(path, _)| path);
+            started.filter(|(_, state)| state.attempts > 1 || !did_nothing(state)).map(|(path, _)| path);
         paths.find(|path| {
             let kind = self.plan.step(path).map(|step| &step.kind);
-            matches!(kind, Some(StepKind::Action(call)) if such(&call.action))
+            matches!(kind, Some(StepKind::Action(call)) if is_wanted(&call.action))
         })
     }
 
-    /// A step whose action matches `such`, that changed something and has neither `undo` nor `finally`.
-    pub fn step_with_permanent_effect(&self, such: impl Fn(&str) -> bool) -> Option<&Path> {
+    /// A step whose action matches `is_wanted`, that changed something and has neither `undo` nor `finally`.
+    pub fn step_with_permanent_effect(&self, is_wanted: impl Fn(&str) -> bool) -> Option<&Path> {
         let done = self
             .steps
             .iter()
-            .filter(|(_, row)| matches!(row.stage, StepStatus::Done { changed: true, .. }));
+            .filter(|(_, state)| matches!(state.stage, StepStatus::Done { changed: true, .. }));
         done.map(|(path, _)| path).find(|path| {
             let step =
                 self.plan.step(path).filter(|it| it.undo.is_empty() && it.finally.is_empty());
-            matches!(step.map(|it| &it.kind), Some(StepKind::Action(call)) if such(&call.action))
+            matches!(step.map(|it| &it.kind), Some(StepKind::Action(call)) if is_wanted(&call.action))
         })
     }
 
@@ -410,8 +426,8 @@ impl Run {
 
     /// The evidence digest recorded by the last `approve` step that passed, whether automatically or by approval.
     pub fn last_approval_digest(&self) -> Option<&str> {
-        let digests = self.steps.iter().filter_map(|(path, row)| {
-            Some((row.order, self.plan.step(path)?.kind.approval_digest(row.output()?)?))
+        let digests = self.steps.iter().filter_map(|(path, state)| {
+            Some((state.order, self.plan.step(path)?.kind.approval_digest(state.output()?)?))
         });
         digests.max_by_key(|(order, _)| *order).map(|(_, digest)| digest)
     }
@@ -465,19 +481,19 @@ impl Run {
     /// return, which harms neither a running member nor its data.
     pub fn repeats_on_resume(&self, path: &Path) -> bool {
         let step = self.plan.step(path).map(|step| &step.kind);
-        let starts = matches!(step, Some(StepKind::Action(call)) if call.traits.releases);
-        starts && self.past_return.is_some() && self.unwind.is_none()
+        let starts_member = matches!(step, Some(StepKind::Action(call)) if call.traits.releases);
+        starts_member && self.past_return.is_some() && self.unwind.is_none()
     }
 
     /// The run's working time up to `now`, excluding waits for an operator.
     pub fn working_time(&self, now: Time) -> Duration {
-        let waiting = self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked));
+        let waiting = self.asked_at.map_or(Duration::ZERO, |open_since| now.since(open_since));
         now.since(self.started_at).saturating_sub(self.waited).saturating_sub(waiting)
     }
 
     /// The time up to `now` for which the run's approval requests were open.
     pub fn approval_time(&self, now: Time) -> Duration {
-        self.approval_waited + self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked))
+        self.approval_waited + self.asked_at.map_or(Duration::ZERO, |open_since| now.since(open_since))
     }
 
     /// When the run requested approval, oldest first.

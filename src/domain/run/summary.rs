@@ -25,6 +25,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     id: RunId,
+    #[deprecated(note = "RENAME record_positions")]
     places: Vec<u64>,
     incident: Option<IncidentId>,
     playbook: PlaybookName,
@@ -37,21 +38,26 @@ pub struct Summary {
     at: Time,
     version: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME approval_request")]
     ask: Option<(Path, ApprovalRequest)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     approval: Option<GrantedApproval>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     denied: Option<(String, String)>,
     #[serde(with = "time::duration")]
+    #[deprecated(note = "RENAME exempt_from_timeout")]
     waited: Duration,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME built_cluster_id")]
     built: Option<EtcdId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME point_of_no_return")]
     past_return: Option<Path>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     parked: Option<Parked>,
     verified: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME verify_failure")]
     unverified: Option<Failure>,
     finished: Option<(Outcome, Option<Failure>, Time)>,
 }
@@ -98,12 +104,12 @@ impl From<&Run> for Summary {
 }
 
 impl From<Summary> for Run {
-    fn from(brief: Summary) -> Self {
+    fn from(summary: Summary) -> Self {
         let plan = Plan {
-            playbook: brief.playbook,
-            cluster: brief.cluster,
-            digest: brief.digest,
-            destroys: brief.destroys,
+            playbook: summary.playbook,
+            cluster: summary.cluster,
+            digest: summary.digest,
+            destroys: summary.destroys,
             destroyed: Vec::new(),
             text: String::new(),
             timeout: Duration::ZERO,
@@ -121,23 +127,23 @@ impl From<Summary> for Run {
             is_legacy: false,
         };
         Self {
-            places: brief.places,
-            version: brief.version,
-            at: brief.at,
-            ask: brief.ask,
-            approval: brief.approval,
-            denied: brief.denied,
-            waited: brief.waited,
-            built: brief.built,
-            past_return: brief.past_return,
-            parked: brief.parked,
-            verified: brief.verified,
-            unverified: brief.unverified,
-            finished: brief.finished,
+            places: summary.places,
+            version: summary.version,
+            at: summary.at,
+            ask: summary.ask,
+            approval: summary.approval,
+            denied: summary.denied,
+            waited: summary.waited,
+            built: summary.built,
+            past_return: summary.past_return,
+            parked: summary.parked,
+            verified: summary.verified,
+            unverified: summary.unverified,
+            finished: summary.finished,
             ..Self::new(
-                brief.id,
-                (brief.incident, Arc::new(plan), brief.mode, brief.by),
-                brief.started_at,
+                summary.id,
+                (summary.incident, Arc::new(plan), summary.mode, summary.by),
+                summary.started_at,
             )
         }
     }

@@ -1,4 +1,5 @@
-//! The run's variables in playbook expressions: `steps`, registered names and loop variables.
+//! The run's variables in playbook expressions: `steps`, loop variables, and the names that steps give their
+//! outputs with the key `register`.
 //!
 //! These values never change. Cluster readings are taken fresh, and are provided elsewhere. A called playbook sees only
 //! its own parameters and steps, not those of its caller.
@@ -17,7 +18,7 @@ use crate::rules::{
     vocabulary::ALERT_VARIABLE,
 };
 
-/// The names that the steps of a scope see: `run`, `alert`, `params`, `steps`, registers, loop variables.
+/// The names that the steps of a scope see: `run`, `alert`, `params`, `steps`, `register` names, loop variables.
 pub fn variables_in_scope(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
     collect_variables(run, scope, &|_| true)
 }
@@ -25,9 +26,9 @@ pub fn variables_in_scope(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
 /// Like [`variables_in_scope`], but omits the steps that the expressions in `source` cannot read. A long run has
 /// hundreds of steps.
 pub fn variables_for_source(run: &Run, scope: &Path, source: &str) -> BTreeMap<String, Value> {
-    let Some(read) = referenced_step_names(source) else { return variables_in_scope(run, scope) };
+    let Some(referenced) = referenced_step_names(source) else { return variables_in_scope(run, scope) };
     collect_variables(run, scope, &|step| {
-        read.contains(&step.name.as_str())
+        referenced.contains(&step.name.as_str())
             || step.register.as_ref().is_some_and(|register| source.contains(register))
     })
 }
@@ -61,39 +62,39 @@ fn referenced_step_names(source: &str) -> Option<Vec<&str>> {
 fn collect_variables(
     run: &Run,
     scope: &Path,
-    is_read: &dyn Fn(&Step) -> bool,
+    is_referenced: &dyn Fn(&Step) -> bool,
 ) -> BTreeMap<String, Value> {
-    let mut seen = VariableCollector::new(&run.plan.params);
-    let mut at = Path::root();
+    let mut collector = VariableCollector::new(&run.plan.params);
+    let mut path = Path::root();
     let mut steps = run.plan.steps.as_slice();
-    seen.add_scope_variables(run, steps, &at, is_read);
+    collector.add_scope_variables(run, steps, &path, is_referenced);
     for seg in scope.segs() {
         let Some(step) = steps.iter().find(|step| *step.name == *seg.name) else { break };
-        at = at.step(Arc::clone(&seg.name));
+        path = path.step(Arc::clone(&seg.name));
         if let (StepKind::Foreach { item: name, .. }, Some(item)) = (&step.kind, &seg.item) {
-            at = at.iteration(Arc::clone(item));
-            seen.out.insert(name.clone(), Value::Str(Arc::clone(item)));
-        } else if let Some(params) = run.calls.get(&at) {
-            seen = VariableCollector::new(params);
+            path = path.iteration(Arc::clone(item));
+            collector.variables.insert(name.clone(), Value::Str(Arc::clone(item)));
+        } else if let Some(params) = run.calls.get(&path) {
+            collector = VariableCollector::new(params);
         }
         steps = nested_steps(step).unwrap_or_default();
         // Add outer scopes first and inner ones last, so that an inner step shadows an outer step of the same name.
-        seen.add_scope_variables(run, steps, &at, is_read);
+        collector.add_scope_variables(run, steps, &path, is_referenced);
     }
-    seen.finish(run)
+    collector.finish(run)
 }
 
 struct VariableCollector<'r> {
     params: &'r BTreeMap<String, Value>,
     steps: BTreeMap<Arc<str>, Value>,
-    out: BTreeMap<String, Value>,
-    /// Whether a step without an output registers the name `alert`, which must then have no value.
+    variables: BTreeMap<String, Value>,
+    /// Whether a step without an output has `register: alert`. The variable `alert` must then have no value.
     is_alert_shadowed: bool,
 }
 
 impl<'r> VariableCollector<'r> {
     fn new(params: &'r BTreeMap<String, Value>) -> Self {
-        Self { params, steps: BTreeMap::new(), out: BTreeMap::new(), is_alert_shadowed: false }
+        Self { params, steps: BTreeMap::new(), variables: BTreeMap::new(), is_alert_shadowed: false }
     }
 
     fn add_scope_variables(
@@ -101,30 +102,30 @@ impl<'r> VariableCollector<'r> {
         run: &Run,
         steps: &[Step],
         scope: &Path,
-        is_read: &dyn Fn(&Step) -> bool,
+        is_referenced: &dyn Fn(&Step) -> bool,
     ) {
-        for step in steps.iter().filter(|step| is_read(step)) {
+        for step in steps.iter().filter(|step| is_referenced(step)) {
             let path = scope.step(step.name.as_str());
             let Some(value) = step_value(run, step, &path) else {
                 self.is_alert_shadowed |= step.register.as_deref() == Some(ALERT_VARIABLE);
                 continue;
             };
             if let (Some(register), Some(output)) = (&step.register, value.get("output")) {
-                self.out.insert(register.clone(), output.clone());
+                self.variables.insert(register.clone(), output.clone());
             }
             self.steps.insert(step.name.as_str().into(), value);
         }
     }
 
     fn finish(mut self, run: &Run) -> BTreeMap<String, Value> {
-        self.out.insert("steps".into(), Value::Map(Arc::new(self.steps)));
-        self.out.insert("run".into(), run_value(run));
+        self.variables.insert("steps".into(), Value::Map(Arc::new(self.steps)));
+        self.variables.insert("run".into(), run_value(run));
         let params = self.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
-        self.out.insert("params".into(), Value::map(params));
+        self.variables.insert("params".into(), Value::map(params));
         if let Some(alert) = run.plan.alert.as_ref().filter(|_| !self.is_alert_shadowed) {
-            self.out.entry(ALERT_VARIABLE.into()).or_insert_with(|| alert.value());
+            self.variables.entry(ALERT_VARIABLE.into()).or_insert_with(|| alert.value());
         }
-        self.out
+        self.variables
     }
 }
 
@@ -145,8 +146,8 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
                             kind.push((&**item, Value::str(failure.kind.label())));
                         }
                     }
-                    CompletionStatus::Open => {}
-                    CompletionStatus::Over => {
+                    CompletionStatus::Unfinished => {}
+                    CompletionStatus::Finished => {
                         finished.insert(Arc::clone(item), scope_outputs(run, steps, &scope));
                     }
                 }
@@ -158,8 +159,8 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
         }
         StepKind::Call { steps, .. } => {
             run.calls.get(path)?;
-            let over = scope_completion(run, steps, path) == CompletionStatus::Over;
-            over.then(|| Value::map([("output", scope_outputs(run, steps, path))]))
+            let is_finished = scope_completion(run, steps, path) == CompletionStatus::Finished;
+            is_finished.then(|| Value::map([("output", scope_outputs(run, steps, path))]))
         }
         StepKind::Action(call) => {
             let output = call.traits.decode_output(run.steps.get(path)?.output()?);
@@ -179,9 +180,9 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
 
 /// The failure of the first step in a scope that failed permanently.
 fn failure_in<'r>(run: &'r Run, scope: &Path) -> Option<&'r Failure> {
-    let rows = run.steps.range(scope..).take_while(|(path, _)| path.is_in(scope));
-    let failed = rows.filter_map(|(_, row)| match &row.stage {
-        StepStatus::Failed { failure, last: true } => Some((row.order, failure)),
+    let steps_in_scope = run.steps.range(scope..).take_while(|(path, _)| path.is_in(scope));
+    let failed = steps_in_scope.filter_map(|(_, state)| match &state.stage {
+        StepStatus::Failed { failure, last: true } => Some((state.order, failure)),
         StepStatus::Failed { .. }
         | StepStatus::Started
         | StepStatus::Done { .. }
@@ -204,27 +205,27 @@ fn scope_outputs(run: &Run, steps: &[Step], scope: &Path) -> Value {
 /// Whether a scope is unfinished, finished or failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CompletionStatus {
-    Open,
-    Over,
+    Unfinished,
+    Finished,
     Failed,
 }
 
 fn scope_completion(run: &Run, steps: &[Step], scope: &Path) -> CompletionStatus {
     for step in steps {
         let completion = step_completion(run, step, &scope.step(step.name.as_str()));
-        if completion != CompletionStatus::Over {
+        if completion != CompletionStatus::Finished {
             return completion;
         }
     }
-    CompletionStatus::Over
+    CompletionStatus::Finished
 }
 
 fn step_completion(run: &Run, step: &Step, path: &Path) -> CompletionStatus {
-    let goes_on = step.on_error == OnError::Continue;
-    let failed = if goes_on { CompletionStatus::Over } else { CompletionStatus::Failed };
-    match run.steps.get(path).map(|row| &row.stage) {
-        Some(StepStatus::Done { .. } | StepStatus::Skipped) => return CompletionStatus::Over,
-        Some(StepStatus::Failed { last: true, .. }) => return failed,
+    let continues_on_error = step.on_error == OnError::Continue;
+    let status_on_failure = if continues_on_error { CompletionStatus::Finished } else { CompletionStatus::Failed };
+    match run.steps.get(path).map(|state| &state.stage) {
+        Some(StepStatus::Done { .. } | StepStatus::Skipped) => return CompletionStatus::Finished,
+        Some(StepStatus::Failed { last: true, .. }) => return status_on_failure,
         Some(
             StepStatus::Started
             | StepStatus::Failed { .. }
@@ -234,14 +235,14 @@ fn step_completion(run: &Run, step: &Step, path: &Path) -> CompletionStatus {
         | None => {}
     }
     let (Some(steps), Some(scopes)) = (nested_steps(step), nested_scopes(run, path)) else {
-        return CompletionStatus::Open;
+        return CompletionStatus::Unfinished;
     };
-    let mut found = CompletionStatus::Over;
+    let mut found = CompletionStatus::Finished;
     for scope in scopes {
         match scope_completion(run, steps, &scope) {
-            CompletionStatus::Failed if !goes_on => return CompletionStatus::Failed,
-            CompletionStatus::Open => found = CompletionStatus::Open,
-            CompletionStatus::Failed | CompletionStatus::Over => {}
+            CompletionStatus::Failed if !continues_on_error => return CompletionStatus::Failed,
+            CompletionStatus::Unfinished => found = CompletionStatus::Unfinished,
+            CompletionStatus::Failed | CompletionStatus::Finished => {}
         }
     }
     found

@@ -29,7 +29,7 @@ impl Plan {
 impl Run {
     /// The node that an approver must attest as off in order to approve the run.
     pub fn attested_node(&self) -> Option<&NodeName> {
-        let is_meant = self.plan.nodes.len() == 1 && self.plan.needs_attestation();
-        self.plan.nodes.keys().next().filter(|_| is_meant)
+        let attests_one_node = self.plan.nodes.len() == 1 && self.plan.needs_attestation();
+        self.plan.nodes.keys().next().filter(|_| attests_one_node)
     }
 }

@@ -11,16 +11,17 @@ use crate::{
 };
 
 impl Run {
-    /// Whether the run's last change to the member's service was to stop or mask it.
+    /// Whether the run's last change to the member's service was a completed stop or mask, and no `undo` or `finally`
+    /// entry has targeted the member since.
     pub fn keeps_down(&self, member: &MemberName) -> bool {
-        let is_about = |row: &StepRun| row.args["member"] == member.as_str();
-        let last = lists::started_steps(self).into_iter().find_map(|(row, at)| {
-            let StepKind::Action(call) = &at.step.kind else { return None };
-            (call.traits.changes == ChangeScope::Service && is_about(row)).then_some((row, call))
+        let targets_member = |state: &StepRun| state.args["member"] == member.as_str();
+        let last = lists::started_steps(self).into_iter().find_map(|(state, located)| {
+            let StepKind::Action(call) = &located.step.kind else { return None };
+            (call.traits.changes == ChangeScope::Service && targets_member(state)).then_some((state, call))
         });
-        last.is_some_and(|(row, call)| {
-            let may_free = |entry: &StepRun| is_about(entry) && entry.at >= row.at;
-            call.traits.quiesces && row.output().is_some() && !self.entries.values().any(may_free)
+        last.is_some_and(|(state, call)| {
+            let may_have_restarted = |entry: &StepRun| targets_member(entry) && entry.at >= state.at;
+            call.traits.quiesces && state.output().is_some() && !self.entries.values().any(may_have_restarted)
         })
     }
 }

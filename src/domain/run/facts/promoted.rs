@@ -16,12 +16,12 @@ impl Run {
     }
 
     /// The members that this run promoted to voters. A promotion that was started but never acknowledged by etcd is
-    /// included only if `votes` says that the member is now a voter.
-    pub fn promoted_or_voting(&self, votes: impl Fn(EtcdId) -> bool) -> Vec<EtcdId> {
-        let promoted = |(path, row): (&Path, &StepRun)| {
+    /// included only if `is_voter` says that the member is now a voter.
+    pub fn promoted_or_voting(&self, is_voter: impl Fn(EtcdId) -> bool) -> Vec<EtcdId> {
+        let promoted = |(path, state): (&Path, &StepRun)| {
             let StepKind::Action(call) = &self.plan.step(path)?.kind else { return None };
-            let id = row.args.get("id").filter(|_| call.traits.promotes)?;
-            EtcdId::parse(id.as_str()?).filter(|id| row.output().is_some() || votes(*id))
+            let id = state.args.get("id").filter(|_| call.traits.promotes)?;
+            EtcdId::parse(id.as_str()?).filter(|id| state.output().is_some() || is_voter(*id))
         };
         self.steps.iter().filter_map(promoted).collect()
     }

@@ -16,11 +16,11 @@ const TRANSCRIPT_BYTES_MAX: usize = 32 * 1024;
 pub(crate) fn transcript(run: &Run) -> String {
     let cause = run.finished.as_ref().and_then(|(_, failure, _)| failure.as_ref());
     let mut sections: Vec<String> = cause.map(|it| it.message.clone()).into_iter().collect();
-    let mut rows: Vec<_> = run.steps.iter().collect();
-    rows.sort_by_key(|(_, row)| (row.started_at, row.order));
-    for (path, row) in rows {
+    let mut steps: Vec<_> = run.steps.iter().collect();
+    steps.sort_by_key(|(_, state)| (state.started_at, state.order));
+    for (path, state) in steps {
         let Some(step) = run.plan.step(path) else { continue };
-        if let Some(output) = row.output() {
+        if let Some(output) = state.output() {
             sections.extend(step.kind.recorded_note(output).map(str::to_owned));
             let fields = output.as_object().filter(|_| matches!(step.kind, StepKind::Action(_)));
             // A field `text` states the others for people.
@@ -30,7 +30,7 @@ pub(crate) fn transcript(run: &Run) -> String {
             {
                 sections.extend(section(&format!("{path}.{name}"), &field_text(value)));
             }
-        } else if let StepStatus::Failed { failure, .. } = &row.stage {
+        } else if let StepStatus::Failed { failure, .. } = &state.stage {
             // A message can quote the reply, so the one that is the run's cause is not repeated.
             sections.extend(if cause.is_some_and(|it| it.message.contains(&failure.message)) {
                 section(&format!("{path} output"), &failure.output)
@@ -59,13 +59,14 @@ fn section(title: &str, body: &str) -> Option<String> {
 }
 
 /// Cuts a text to [`TRANSCRIPT_BYTES_MAX`], and says so at its end.
-pub(crate) fn bounded(mut all: String) -> String {
-    if all.len() > TRANSCRIPT_BYTES_MAX {
-        let notice = format!("\n… (cut; the output had {})", text::bytes(all.len() as u64));
-        all.truncate(all.floor_char_boundary(TRANSCRIPT_BYTES_MAX - notice.len()));
-        all.push_str(&notice);
+#[deprecated(note = "RENAME truncate_transcript")]
+pub(crate) fn bounded(mut transcript: String) -> String {
+    if transcript.len() > TRANSCRIPT_BYTES_MAX {
+        let notice = format!("\n… (cut; the output had {})", text::bytes(transcript.len() as u64));
+        transcript.truncate(transcript.floor_char_boundary(TRANSCRIPT_BYTES_MAX - notice.len()));
+        transcript.push_str(&notice);
     }
-    all
+    transcript
 }
 
 #[cfg(test)]

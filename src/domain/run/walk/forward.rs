@@ -22,7 +22,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct ForwardWalkResult<'r> {
     /// The available work, in plan order.
-    pub(crate) todos: Vec<WorkItem<'r>>,
+    pub(crate) work: Vec<WorkItem<'r>>,
     /// Steps that failed permanently and are not covered by `on_error: continue`.
     pub(crate) failed: Vec<(Path, Failure)>,
     /// Steps whose effect could not be determined.
@@ -33,27 +33,27 @@ pub(crate) struct ForwardWalkResult<'r> {
     pub(crate) is_finished: bool,
 }
 
-/// Walks the whole plan.
+/// Walks the whole plan. `checked` holds the iterations for which their loop's `until` was just found false.
 pub(crate) fn walk_plan<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> ForwardWalkResult<'r> {
     let mut walk = PlanWalker::new(run, checked);
     let walked = walk.walk_steps(&run.plan.steps, &Path::root());
-    walk.out.is_finished = walked == ScopeWalkStatus::Over;
+    walk.out.is_finished = walked == ScopeWalkStatus::Finished;
     walk.out
 }
 
 /// Whether a step and its nested steps have finished: done, skipped, or failed under `on_error: continue`.
-pub(crate) fn is_step_finished<'r>(run: &'r Run, at: &LocatedStep<'r>) -> bool {
+pub(crate) fn is_step_finished<'r>(run: &'r Run, located: &LocatedStep<'r>) -> bool {
     let checked = BTreeSet::new();
-    PlanWalker::new(run, &checked).walk_step(at.clone()) == ScopeWalkStatus::Over
+    PlanWalker::new(run, &checked).walk_step(located.clone()) == ScopeWalkStatus::Finished
 }
 
 /// Whether a loop iteration has finished, including its finalizers.
-pub(crate) fn is_iteration_finished(run: &Run, looped: &Path, iteration: &Path) -> bool {
+pub(crate) fn is_iteration_finished(run: &Run, loop_path: &Path, iteration: &Path) -> bool {
     let checked = BTreeSet::new();
-    let Some(step) = run.plan.step(looped) else { return false };
+    let Some(step) = run.plan.step(loop_path) else { return false };
     let steps = nested_steps(step).unwrap_or_default();
     PlanWalker::new(run, &checked).walk_nested_scope(steps, iteration, step.on_error)
-        == ScopeWalkStatus::Over
+        == ScopeWalkStatus::Finished
 }
 
 /// Whether any of these steps has a `finally` entry (a finalizer), at any depth. This is a fast path: most scopes have
@@ -68,7 +68,7 @@ fn has_finalizers(steps: &[Step]) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ScopeWalkStatus {
     /// Every step is done, skipped, or failed under `on_error: continue`.
-    Over,
+    Finished,
     /// A step still has to run, or is being waited for.
     Busy,
     /// A step failed permanently.
@@ -90,84 +90,84 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         for step in steps {
             let walked = self.walk_step(LocatedStep { path: scope.step(step.name.as_str()), step });
             match walked {
-                ScopeWalkStatus::Over => {}
+                ScopeWalkStatus::Finished => {}
                 ScopeWalkStatus::Busy | ScopeWalkStatus::Failed => return walked,
             }
         }
-        ScopeWalkStatus::Over
+        ScopeWalkStatus::Finished
     }
 
-    fn walk_step(&mut self, at: LocatedStep<'r>) -> ScopeWalkStatus {
-        match &at.step.kind {
+    fn walk_step(&mut self, located: LocatedStep<'r>) -> ScopeWalkStatus {
+        match &located.step.kind {
             StepKind::Foreach { until, steps, at_once, .. } => {
-                self.walk_foreach(at, until.as_ref(), steps, *at_once)
+                self.walk_foreach(located, until.as_ref(), steps, *at_once)
             }
-            StepKind::Call { steps, .. } => self.walk_call(at, steps),
+            StepKind::Call { steps, .. } => self.walk_call(located, steps),
             StepKind::Action(_)
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
             | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_)
-            | StepKind::Approve(_) => self.walk_leaf_step(at),
+            | StepKind::Approve(_) => self.walk_leaf_step(located),
         }
     }
 
-    fn push_work(&mut self, todo: WorkItem<'r>) -> ScopeWalkStatus {
-        self.out.todos.push(todo);
+    fn push_work(&mut self, work: WorkItem<'r>) -> ScopeWalkStatus {
+        self.out.work.push(work);
         ScopeWalkStatus::Busy
     }
 
-    fn walk_leaf_step(&mut self, at: LocatedStep<'r>) -> ScopeWalkStatus {
-        let Some(row) = self.run.steps.get(&at.path) else {
-            return self.begin_or_await_approval(at);
+    fn walk_leaf_step(&mut self, located: LocatedStep<'r>) -> ScopeWalkStatus {
+        let Some(state) = self.run.steps.get(&located.path) else {
+            return self.begin_or_await_approval(located);
         };
-        match &row.stage {
-            StepStatus::Done { .. } | StepStatus::Skipped => ScopeWalkStatus::Over,
-            StepStatus::Started => self.push_work(WorkItem::Resolve(at)),
-            StepStatus::Disproved => self.begin_or_await_approval(at),
+        match &state.stage {
+            StepStatus::Done { .. } | StepStatus::Skipped => ScopeWalkStatus::Finished,
+            StepStatus::Started => self.push_work(WorkItem::Resolve(located)),
+            StepStatus::Disproved => self.begin_or_await_approval(located),
             StepStatus::Doubted { why } => {
-                self.out.doubted.push((at.path, why.clone()));
+                self.out.doubted.push((located.path, why.clone()));
                 ScopeWalkStatus::Busy
             }
             StepStatus::Failed { last: false, .. } => {
-                let not_before = row.at.after(at.step.retry.delay);
-                self.push_work(WorkItem::Retry(at, not_before))
+                let not_before = state.at.after(located.step.retry.delay);
+                self.push_work(WorkItem::Retry(located, not_before))
             }
-            StepStatus::Failed { failure, .. } => self.handle_step_failure(at, failure),
+            StepStatus::Failed { failure, .. } => self.handle_step_failure(located, failure),
         }
     }
 
-    fn handle_step_failure(&mut self, at: LocatedStep<'r>, failure: &Failure) -> ScopeWalkStatus {
-        if at.step.on_error == OnError::Continue {
-            return ScopeWalkStatus::Over;
+    fn handle_step_failure(&mut self, located: LocatedStep<'r>, failure: &Failure) -> ScopeWalkStatus {
+        if located.step.on_error == OnError::Continue {
+            return ScopeWalkStatus::Finished;
         }
-        let message = format!("step {}: {}", at.path, failure.message);
-        self.out.failed.push((at.path, Failure::new(failure.kind, message)));
+        let message = format!("step {}: {}", located.path, failure.message);
+        self.out.failed.push((located.path, Failure::new(failure.kind, message)));
         ScopeWalkStatus::Failed
     }
 
     /// Begins a step, or waits if its approval request is unanswered.
-    fn begin_or_await_approval(&mut self, at: LocatedStep<'r>) -> ScopeWalkStatus {
+    fn begin_or_await_approval(&mut self, located: LocatedStep<'r>) -> ScopeWalkStatus {
         let run = self.run;
-        let Some((_, ask)) = run.ask.as_ref().filter(|(step, _)| *step == at.path) else {
-            return self.push_work(WorkItem::Begin(at));
+        let Some((_, request)) = run.ask.as_ref().filter(|(step, _)| *step == located.path) else {
+            return self.push_work(WorkItem::Begin(located));
         };
         if let Some(failure) = run.approval_failure() {
-            self.out.failed.push((at.path, failure));
+            self.out.failed.push((located.path, failure));
             return ScopeWalkStatus::Failed;
         }
-        let answered = run.approval.is_some();
-        self.push_work(if answered { WorkItem::Begin(at) } else { WorkItem::Await(at, ask.until) })
+        let is_approved = run.approval.is_some();
+        self.push_work(if is_approved { WorkItem::Begin(located) } else { WorkItem::Await(located, request.until) })
     }
 
     /// The status of a loop or call whose nested steps never run, because it was skipped or it failed before they
     /// began. `None` in any other case.
-    fn unexpanded_status(&mut self, at: &LocatedStep<'r>) -> Option<ScopeWalkStatus> {
-        match &self.run.steps.get(&at.path)?.stage {
-            StepStatus::Skipped => Some(ScopeWalkStatus::Over),
+    fn unexpanded_status(&mut self, located: &LocatedStep<'r>) -> Option<ScopeWalkStatus> {
+        match &self.run.steps.get(&located.path)?.stage {
+            StepStatus::Skipped => Some(ScopeWalkStatus::Finished),
             StepStatus::Failed { failure, last: true } => {
-                Some(self.handle_step_failure(at.clone(), failure))
+                Some(self.handle_step_failure(located.clone(), failure))
             }
             StepStatus::Started
             | StepStatus::Done { .. }
@@ -177,15 +177,15 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         }
     }
 
-    fn walk_call(&mut self, at: LocatedStep<'r>, steps: &'r [Step]) -> ScopeWalkStatus {
-        if let Some(walked) = self.unexpanded_status(&at) {
+    fn walk_call(&mut self, located: LocatedStep<'r>, steps: &'r [Step]) -> ScopeWalkStatus {
+        if let Some(walked) = self.unexpanded_status(&located) {
             return walked;
         }
-        if !self.run.calls.contains_key(&at.path) {
-            return self.push_work(WorkItem::Expand(at));
+        if !self.run.calls.contains_key(&located.path) {
+            return self.push_work(WorkItem::Expand(located));
         }
-        let scope = at.path;
-        self.walk_nested_scope(steps, &scope, at.step.on_error)
+        let scope = located.path;
+        self.walk_nested_scope(steps, &scope, located.step.on_error)
     }
 
     /// Walks the steps of a loop iteration or called playbook. Then walks their `finally` entries, if the steps have
@@ -196,18 +196,18 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         scope: &Path,
         on_error: OnError,
     ) -> ScopeWalkStatus {
-        let before = self.out.failed.len();
+        let failure_count = self.out.failed.len();
         match self.walk_steps(steps, scope) {
             ScopeWalkStatus::Busy => return ScopeWalkStatus::Busy,
             ScopeWalkStatus::Failed if on_error == OnError::Fail => return ScopeWalkStatus::Failed,
-            ScopeWalkStatus::Failed | ScopeWalkStatus::Over => self.out.failed.truncate(before),
+            ScopeWalkStatus::Failed | ScopeWalkStatus::Finished => self.out.failed.truncate(failure_count),
         }
         if !has_finalizers(steps) {
-            return ScopeWalkStatus::Over;
+            return ScopeWalkStatus::Finished;
         }
         match lists::next_finalizer(self.run, scope) {
-            CleanupProgress::Clear => ScopeWalkStatus::Over,
-            CleanupProgress::Next(todo) => self.push_work(todo),
+            CleanupProgress::Clear => ScopeWalkStatus::Finished,
+            CleanupProgress::Next(work) => self.push_work(work),
             CleanupProgress::Broken(broken) => {
                 self.out.broken.push(broken);
                 ScopeWalkStatus::Busy
@@ -217,56 +217,56 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
 
     fn walk_foreach(
         &mut self,
-        at: LocatedStep<'r>,
+        located: LocatedStep<'r>,
         until: Option<&'r Expr>,
         steps: &'r [Step],
         at_once: usize,
     ) -> ScopeWalkStatus {
-        if let Some(walked) = self.unexpanded_status(&at) {
+        if let Some(walked) = self.unexpanded_status(&located) {
             return walked;
         }
-        if !self.run.items.contains_key(&at.path) {
-            return self.push_work(WorkItem::Expand(at));
+        if !self.run.items.contains_key(&located.path) {
+            return self.push_work(WorkItem::Expand(located));
         }
-        let before = (self.out.todos.len(), self.out.failed.len());
-        let (mut open, mut has_failed) = (0, false);
-        for (index, item) in self.run.loop_items(&at.path).enumerate() {
-            let scope = at.path.iteration(Arc::clone(item));
+        let counts_before = (self.out.work.len(), self.out.failed.len());
+        let (mut in_progress, mut has_failed) = (0, false);
+        for (index, item) in self.run.loop_items(&located.path).enumerate() {
+            let scope = located.path.iteration(Arc::clone(item));
             let has_begun = self.run.has_begun(&scope);
             // After a failure, start no new iteration, but still visit those in progress.
-            if if has_failed { !has_begun } else { open >= at_once } {
+            if if has_failed { !has_begun } else { in_progress >= at_once } {
                 break;
             }
             if let Some(until) = until.filter(|_| index > 0 && !has_begun)
                 && !self.checked.contains(&scope)
             {
-                return self.push_work(WorkItem::Until(at.clone(), until, Arc::clone(item)));
+                return self.push_work(WorkItem::Until(located.clone(), until, Arc::clone(item)));
             }
-            match self.walk_nested_scope(steps, &scope, at.step.on_error) {
-                ScopeWalkStatus::Over => {}
-                ScopeWalkStatus::Busy => open += 1,
+            match self.walk_nested_scope(steps, &scope, located.step.on_error) {
+                ScopeWalkStatus::Finished => {}
+                ScopeWalkStatus::Busy => in_progress += 1,
                 ScopeWalkStatus::Failed => has_failed = true,
             }
             if until.is_some() && !has_begun {
                 break; // `until` is evaluated before each item, so the next waits for this one to begin
             }
         }
-        match (has_failed, open) {
-            (true, _) => self.handle_failed_loop(before),
-            (false, 0) => ScopeWalkStatus::Over,
+        match (has_failed, in_progress) {
+            (true, _) => self.handle_failed_loop(counts_before),
+            (false, 0) => ScopeWalkStatus::Finished,
             (false, _) => ScopeWalkStatus::Busy,
         }
     }
 
     /// Handles a loop with a failed iteration. The loop fails only once no other iteration has an action in progress.
-    fn handle_failed_loop(&mut self, (todos, failed): (usize, usize)) -> ScopeWalkStatus {
-        let mut left = self.out.todos.split_off(todos);
-        left.retain(|todo| matches!(todo, WorkItem::Resolve(_) | WorkItem::ResolveEntry(..)));
-        if left.is_empty() {
+    fn handle_failed_loop(&mut self, (work_count, failure_count): (usize, usize)) -> ScopeWalkStatus {
+        let mut unresolved = self.out.work.split_off(work_count);
+        unresolved.retain(|work| matches!(work, WorkItem::Resolve(_) | WorkItem::ResolveEntry(..)));
+        if unresolved.is_empty() {
             return ScopeWalkStatus::Failed;
         }
-        self.out.todos.append(&mut left);
-        self.out.failed.truncate(failed);
+        self.out.work.append(&mut unresolved);
+        self.out.failed.truncate(failure_count);
         ScopeWalkStatus::Busy
     }
 }

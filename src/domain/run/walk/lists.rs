@@ -36,64 +36,64 @@ pub(crate) fn started_steps(run: &Run) -> Vec<(&StepRun, LocatedStep<'_>)> {
 
 /// The started steps within a scope, latest first.
 fn started_steps_in<'r>(run: &'r Run, scope: &Path) -> Vec<(&'r StepRun, LocatedStep<'r>)> {
-    let rows = run.steps.range(scope..).take_while(|(path, _)| path.is_in(scope));
-    let rows = rows.filter(|(_, row)| row.started);
-    let found = rows.filter_map(|(path, row)| {
-        Some((row, LocatedStep { path: path.clone(), step: run.plan.step(path)? }))
+    let steps = run.steps.range(scope..).take_while(|(path, _)| path.is_in(scope));
+    let steps = steps.filter(|(_, state)| state.started);
+    let found = steps.filter_map(|(path, state)| {
+        Some((state, LocatedStep { path: path.clone(), step: run.plan.step(path)? }))
     });
     let mut found: Vec<_> = found.collect();
-    found.sort_by_key(|(row, _)| std::cmp::Reverse(row.order));
+    found.sort_by_key(|(state, _)| std::cmp::Reverse(state.order));
     found
 }
 
 /// The entries of one of a step's lists.
-pub(crate) fn cleanup_entries<'r>(at: &LocatedStep<'r>, list: CleanupList) -> &'r [CleanupEntry] {
+pub(crate) fn cleanup_entries<'r>(located: &LocatedStep<'r>, list: CleanupList) -> &'r [CleanupEntry] {
     match list {
-        CleanupList::Undo => &at.step.undo,
-        CleanupList::Finally => &at.step.finally,
+        CleanupList::Undo => &located.step.undo,
+        CleanupList::Finally => &located.step.finally,
     }
 }
 
 /// Whether a step needs this cleanup list. A step that changed nothing needs neither list. A step that was started but
 /// shown to have had no effect (disproved) needs only `finally`.
-pub(crate) fn needs_cleanup(row: &StepRun, list: CleanupList) -> bool {
+pub(crate) fn needs_cleanup(state: &StepRun, list: CleanupList) -> bool {
     // A step without an `undo` is not reversed. The run still ends as `undone`, and its reason names the step.
-    match &row.stage {
+    match &state.stage {
         StepStatus::Done { changed, .. } => *changed,
         StepStatus::Skipped => false,
-        StepStatus::Disproved => row.started && list == CleanupList::Finally,
-        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => row.started,
+        StepStatus::Disproved => state.started && list == CleanupList::Finally,
+        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => state.started,
     }
 }
 
 /// The progress of a step's `undo` or `finally` list.
 pub(crate) fn cleanup_progress<'r>(
     run: &'r Run,
-    row: &StepRun,
-    at: &LocatedStep<'r>,
+    state: &StepRun,
+    located: &LocatedStep<'r>,
     list: CleanupList,
 ) -> CleanupProgress<'r> {
-    if !needs_cleanup(row, list) {
+    if !needs_cleanup(state, list) {
         return CleanupProgress::Clear;
     }
-    for (index, entry) in cleanup_entries(at, list).iter().enumerate() {
-        let key = EntryKey { step: at.path.clone(), list, index };
-        let Some(row) = run.entries.get(&key) else {
-            return CleanupProgress::Next(WorkItem::Entry(key, at.clone(), entry));
+    for (index, entry) in cleanup_entries(located, list).iter().enumerate() {
+        let key = EntryKey { step: located.path.clone(), list, index };
+        let Some(state) = run.entries.get(&key) else {
+            return CleanupProgress::Next(WorkItem::Entry(key, located.clone(), entry));
         };
-        match &row.stage {
+        match &state.stage {
             StepStatus::Done { .. } | StepStatus::Skipped => {}
             StepStatus::Disproved => {
-                return CleanupProgress::Next(WorkItem::Entry(key, at.clone(), entry));
+                return CleanupProgress::Next(WorkItem::Entry(key, located.clone(), entry));
             }
             StepStatus::Started => {
-                return CleanupProgress::Next(WorkItem::ResolveEntry(key, at.clone(), entry));
+                return CleanupProgress::Next(WorkItem::ResolveEntry(key, located.clone(), entry));
             }
             StepStatus::Failed { last: false, .. } => {
-                let not_before = row.at.after(entry.retry.delay);
+                let not_before = state.at.after(entry.retry.delay);
                 return CleanupProgress::Next(WorkItem::RetryEntry(
                     key,
-                    at.clone(),
+                    located.clone(),
                     entry,
                     not_before,
                 ));
@@ -129,17 +129,17 @@ pub(crate) fn cleanup_progress<'r>(
 /// its join arguments must stay in place. In a loop or call, a failure to clean up quorate's own files does not block,
 /// because the remaining finalizers may be needed to bring a member back up.
 pub(crate) fn next_finalizer<'r>(run: &'r Run, scope: &Path) -> CleanupProgress<'r> {
-    let begun = started_steps_in(run, scope);
-    let inside = begun.iter().filter(|(_, at)| at.scope() != *scope);
-    let own = begun.iter().filter(|(_, at)| at.scope() == *scope);
+    let started = started_steps_in(run, scope);
+    let nested = started.iter().filter(|(_, located)| located.scope() != *scope);
+    let own = started.iter().filter(|(_, located)| located.scope() == *scope);
     let mut failed = None;
-    for (row, at) in inside.chain(own) {
-        let is_ours =
-            || at.step.finally.iter().all(|one| !one.call.traits.changes.affects_cluster());
-        match cleanup_progress(run, row, at, CleanupList::Finally) {
+    for (state, located) in nested.chain(own) {
+        let changes_only_own_files =
+            || located.step.finally.iter().all(|one| !one.call.traits.changes.affects_cluster());
+        match cleanup_progress(run, state, located, CleanupList::Finally) {
             CleanupProgress::Clear => {}
             CleanupProgress::Broken(broken)
-                if !broken.is_doubt && !scope.is_root() && is_ours() =>
+                if !broken.is_doubt && !scope.is_root() && changes_only_own_files() =>
             {
                 failed.get_or_insert(broken);
             }
@@ -154,5 +154,5 @@ pub(crate) fn next_finalizer<'r>(run: &'r Run, scope: &Path) -> CleanupProgress<
 pub(crate) fn has_scope_ended(run: &Run, scope: &Path) -> bool {
     let own = run.entries.iter().filter(|(key, _)| key.list == CleanupList::Finally);
     let mut own = own.filter(|(key, _)| key.step.scope() == *scope);
-    own.any(|(_, row)| matches!(row.stage, StepStatus::Done { .. } | StepStatus::Skipped))
+    own.any(|(_, state)| matches!(state.stage, StepStatus::Done { .. } | StepStatus::Skipped))
 }
