@@ -105,9 +105,9 @@ impl Retention {
         expired
     }
 
-    /// The backups to delete, in order, until `lacking` more bytes are free. `None` if deleting all that may be deleted
-    /// would not free that much.
-    pub fn to_free(&self, backups: &[StoredBackup], lacking: u64) -> Option<Vec<RunId>> {
+    /// The backups to delete, in order, until `needed_bytes` more bytes are free. `None` if deleting all that may be
+    /// deleted would not free that much.
+    pub fn to_free(&self, backups: &[StoredBackup], needed_bytes: u64) -> Option<Vec<RunId>> {
         let (protected, covering) = (self.protected(backups), self.covering(backups));
         let expired = self.expired(backups);
         let frees_space =
@@ -119,18 +119,18 @@ impl Retention {
         });
         let (mut freed, mut chosen) = (0_u64, Vec::new());
         for backup in candidates {
-            if freed >= lacking {
+            if freed >= needed_bytes {
                 break;
             }
             freed = freed.saturating_add(backup.bytes);
             chosen.push(backup.run);
         }
-        (freed >= lacking).then_some(chosen)
+        (freed >= needed_bytes).then_some(chosen)
     }
 
     fn intact(&self, backups: &[StoredBackup]) -> Vec<IntactBackup> {
-        let own = backups.iter().filter(|backup| backup.run <= self.run);
-        own.filter_map(StoredBackup::intact).collect()
+        let not_later = backups.iter().filter(|backup| backup.run <= self.run);
+        not_later.filter_map(StoredBackup::intact).collect()
     }
 
     fn newest(&self, backups: &[StoredBackup]) -> Option<IntactBackup> {
@@ -140,16 +140,16 @@ impl Retention {
     /// The backups that are never deleted.
     fn protected(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
         let intact: Vec<_> = backups.iter().filter_map(StoredBackup::intact).collect();
-        let later = backups.iter().map(|backup| backup.run).filter(|run| *run > self.run);
+        let of_later_runs = backups.iter().map(|backup| backup.run).filter(|run| *run > self.run);
         let before_rebuilds =
             self.rebuilds.iter().filter_map(|rebuild| intact.iter().find(|it| it.run < *rebuild));
         let pinned = self.pins.iter().filter_map(|pin| intact.iter().find(|it| it.at <= *pin));
         // A fall in revision suggests that the cluster restarted empty, even if the journal that would say so is lost.
         // The newer backup stays too, so that the fall still shows once the cluster has passed the old revision.
-        let falls = intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
-        (before_rebuilds.chain(pinned).chain(falls).map(|backup| backup.run))
+        let around_revision_drops = intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
+        (before_rebuilds.chain(pinned).chain(around_revision_drops).map(|backup| backup.run))
             .chain(self.newest(backups).map(|backup| backup.run))
-            .chain(later)
+            .chain(of_later_runs)
             .chain(around_unreadable(backups))
             .collect()
     }

@@ -11,7 +11,7 @@ use crate::{
 /// A voter that is permanently lost or never started has no data to compare, and may be removed. `no-corrupt-voter`
 /// then keeps its replacement from copying corrupt data.
 pub(super) fn check_hash_majority(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
-    let has_compared = facts.history.all().any(|one| one.role == Some(Role::FindCorrupt));
+    let has_compared = facts.history.all().any(|attempt| attempt.role == Some(Role::FindCorrupt));
     if !has_compared && !is_alarm_raised(facts)? {
         return Ok(());
     }

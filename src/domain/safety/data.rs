@@ -14,7 +14,7 @@ use crate::{
 /// relying on the journal, because a playbook's own script may have restored the data.
 pub(super) fn check_data_in_place(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     let Some(survivor) = facts.history.survivor() else { return Ok(()) };
-    if facts.is_on_hosts() && facts.service(survivor)?.has_data() {
+    if facts.has_host_access() && facts.service(survivor)?.has_data() {
         return Ok(());
     }
     refuse(format!(
@@ -49,8 +49,8 @@ pub(super) fn check_wals_unchanged(facts: &SafetyCheckInput<'_>) -> SafetyCheckR
     }
     facts.prefetch(positions.iter().map(|(member, _)| SafetyRead::Wal((*member).to_owned())))?;
     for (member, before) in positions {
-        let now = facts.read(SafetyRead::Wal(member.to_owned()))?;
-        if ["index", "term", "member_id"].iter().any(|field| now[field] != before[field]) {
+        let current = facts.read(SafetyRead::Wal(member.to_owned()))?;
+        if ["index", "term", "member_id"].iter().any(|field| current[field] != before[field]) {
             return refuse(format!(
                 "{member} was written to after it was read, so the cluster had a quorum. Check whether someone else is \
                  repairing it. The next attempt reads {member} again"
@@ -64,12 +64,12 @@ pub(super) fn check_wals_unchanged(facts: &SafetyCheckInput<'_>) -> SafetyCheckR
 /// If the step names a member, checks only that member. Otherwise checks all members when etcd runs in pods, and each
 /// reachable voter that seems to have no data when it runs on hosts.
 pub(super) fn check_data_accounted_for(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
-    if !facts.is_on_hosts() {
+    if !facts.has_host_access() {
         let members = facts.run.plan.members.iter().map(MemberName::as_str);
-        let is_meant = |member: &&str| {
+        let is_subject = |member: &&str| {
             facts.subject.member.as_deref().is_none_or(|subject| subject == *member)
         };
-        return members.filter(is_meant).try_for_each(|member| check_pod_was_read(facts, member));
+        return members.filter(is_subject).try_for_each(|member| check_pod_was_read(facts, member));
     }
     if let Some(member) = facts.subject.member.as_deref() {
         let service = facts.service(member)?;
@@ -140,19 +140,19 @@ fn check_data_really_gone(
 /// Requires that the run has tried to read a member's data. A failed read is enough, because the approval request
 /// reports it. Data that appeared after the reads would be moved aside without anyone knowing of it.
 fn check_data_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
-    let choice = facts.history.survivor_choice_step().map_or(usize::MAX, |choice| choice.row.order);
-    let was_seen = facts.history.of_member(member).any(|attempt| match attempt.role {
+    let choice_order = facts.history.survivor_choice_step().map_or(usize::MAX, |choice| choice.step_run.order);
+    let was_read = facts.history.of_member(member).any(|attempt| match attempt.role {
         Some(Role::Snapshot | Role::ReadWal) => true,
         Some(Role::ReadService) => {
-            attempt.row.order < choice
+            attempt.step_run.order < choice_order
                 && attempt
-                    .row
+                    .step_run
                     .output()
                     .is_none_or(|output| !ServiceReading(output).is_known_without_data())
         }
         _ => false,
     });
-    if was_seen {
+    if was_read {
         return Ok(());
     }
     refuse(format!(
@@ -167,13 +167,13 @@ fn check_pod_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheck
     if facts.history.has_done(Role::Snapshot, member) {
         return Ok(());
     }
-    let rows = facts
+    let member_steps = facts
         .run
         .steps
         .iter()
         .filter(|(path, _)| path.segs().iter().any(|seg| seg.item.as_deref() == Some(member)));
-    let failure = { rows }.find_map(|(_, row)| {
-        if let StepStatus::Failed { failure, last: true } = &row.stage {
+    let failure = { member_steps }.find_map(|(_, step_run)| {
+        if let StepStatus::Failed { failure, last: true } = &step_run.stage {
             Some(failure)
         } else {
             None
@@ -215,12 +215,12 @@ pub(super) fn check_data_not_replaced(facts: &SafetyCheckInput<'_>) -> SafetyChe
             ));
         }
     }
-    let Some(listed) = facts.service(member)?.0["lists"].as_array() else { return Ok(()) };
+    let Some(ids_in_data) = facts.service(member)?.0["lists"].as_array() else { return Ok(()) };
     let others = etcd.members.iter().filter(|(name, state)| state.voter && name.as_str() != member);
-    let ids: Vec<_> = others.filter_map(|(_, state)| Some(state.id?.to_string())).collect();
-    if ids.is_empty()
+    let other_voter_ids: Vec<_> = others.filter_map(|(_, state)| Some(state.id?.to_string())).collect();
+    if other_voter_ids.is_empty()
         || !facts.member_state(member)?.voter
-        || listed.iter().any(|id| ids.iter().any(|own| id == own))
+        || ids_in_data.iter().any(|id| other_voter_ids.iter().any(|voter_id| id == voter_id))
     {
         return Ok(());
     }
@@ -239,10 +239,10 @@ pub(super) fn check_members_agree(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
         !traits.releases && traits.changes != ChangeScope::Membership
     });
     let mut comparisons = since_last_change.filter(|attempt| attempt.role == Some(Role::Compare));
-    let comparison = match (comparisons.find_map(|attempt| attempt.row.output()), facts.run.built) {
+    let comparison = match (comparisons.find_map(|attempt| attempt.step_run.output()), facts.run.built) {
         (Some(output), _) => output,
-        (None, Some(built)) => {
-            facts.try_read(SafetyRead::Comparison(built))?.as_ref().map_err(|failure| {
+        (None, Some(cluster_id)) => {
+            facts.try_read(SafetyRead::Comparison(cluster_id))?.as_ref().map_err(|failure| {
                 facts.inconclusive(&format!(
                     "The members could not be compared: {}",
                     failure.message

@@ -1,8 +1,8 @@
 //! Decides whether the data on a joining member's host may be moved aside.
 //!
-//! The data may belong to a stopped cluster that an operator built, which looks like any stale directory. The cluster ID
-//! alone does not tell, because `--force-new-cluster` keeps it. That flag leaves one member that lists only itself, and
-//! a majority that may have writes which this member lacks.
+//! The data may belong to a stopped cluster that an operator built, which looks like any stale directory. The cluster
+//! ID alone does not tell, because `--force-new-cluster` keeps it. That flag leaves one member that lists only itself,
+//! and a majority that may have writes which this member lacks.
 
 use serde_json::Value as Json;
 
@@ -27,7 +27,7 @@ pub(super) fn check_data_expendable(facts: &SafetyCheckInput<'_>) -> SafetyCheck
             etcd.reason
         ))),
         Some(false) => {
-            let whose = if data.is_of(etcd) == Some(true) {
+            let whose = if data.is_of_this_cluster(etcd) == Some(true) {
                 "a cluster with the same ID but mostly different members, as after a --force-new-cluster".to_owned()
             } else {
                 format!("another cluster ({})", data.cluster)
@@ -65,11 +65,11 @@ impl<'a> StoredData<'a> {
 
     fn is_expendable(&self, etcd: &Judgement, member: &str) -> Truth {
         let is_given_up = all([self.was_given_up(etcd), self.lists_another_known_member(etcd)]);
-        let is_stale_copy = all([self.is_of(etcd), self.strangers_are_no_quorum(etcd, member)]);
+        let is_stale_copy = all([self.is_of_this_cluster(etcd), self.non_voters_lack_quorum(etcd, member)]);
         any([is_given_up, is_stale_copy])
     }
 
-    fn is_of(&self, etcd: &Judgement) -> Truth {
+    fn is_of_this_cluster(&self, etcd: &Judgement) -> Truth {
         etcd.cluster_id.map(|id| is_id(id, self.cluster))
     }
 
@@ -92,13 +92,13 @@ impl<'a> StoredData<'a> {
     }
 
     /// Whether the listed members, if known, that are not among the other voters now could not form a quorum.
-    fn strangers_are_no_quorum(&self, etcd: &Judgement, member: &str) -> Truth {
+    fn non_voters_lack_quorum(&self, etcd: &Judgement, member: &str) -> Truth {
         let Some(members) = &self.members else { return Some(true) };
-        let mut unknown_members = 0;
+        let mut non_voters = 0;
         for id in members {
-            unknown_members += usize::from(!is_voter(etcd, id, Some(member))?);
+            non_voters += usize::from(!is_voter(etcd, id, Some(member))?);
         }
-        Some(unknown_members <= members.len() / 2)
+        Some(non_voters <= members.len() / 2)
     }
 }
 
@@ -106,11 +106,11 @@ fn is_id(id: EtcdId, text: &str) -> bool {
     id.to_string() == text
 }
 
-/// Whether a voter other than `except` has this ID. Unknown while the voters are.
+/// Whether a voter other than `except` has this ID. `None` if the voters are unknown.
 fn is_voter(etcd: &Judgement, id: &str, except: Option<&str>) -> Truth {
     let voters = etcd.voters.iter().filter(|name| Some(name.as_str()) != except);
     let mut ids = voters.filter_map(|name| etcd.members.get(name)?.id);
-    (!etcd.voters.is_empty()).then(|| ids.any(|own| is_id(own, id)))
+    (!etcd.voters.is_empty()).then(|| ids.any(|voter_id| is_id(voter_id, id)))
 }
 
 /// True if one is true, even if others are unknown.

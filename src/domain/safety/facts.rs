@@ -112,6 +112,7 @@ pub(crate) struct CheckSubject {
     pub(super) id: Option<EtcdId>,
     pub(super) node: Option<String>,
     pub(super) host: Option<String>,
+    /// The size of the database that must fit, in bytes.
     pub(super) database: Option<i64>,
     /// Whether the step is marked `irreversible`.
     pub(super) is_irreversible: bool,
@@ -161,8 +162,9 @@ impl<'a> SafetyCheckInput<'a> {
         self.subject.member.as_deref().unwrap_or_default()
     }
 
-    /// Whether the members' hosts can be read. Otherwise a check may rely only on etcd's API and on the run's own steps.
-    pub(super) fn is_on_hosts(&self) -> bool {
+    /// Whether the members' hosts can be read. Otherwise a check may rely only on etcd's API and on the run's own
+    /// steps.
+    pub(super) fn has_host_access(&self) -> bool {
         self.cluster.etcd.has_host_access()
     }
 
@@ -256,7 +258,14 @@ impl<'a> SafetyCheckInput<'a> {
     }
 }
 
-/// The output of `host.service.look`.
+/// The output of `host.service.look`, whose description defines every field. The less obvious ones:
+///
+/// - `answers`: etcd appears to listen on the peer port.
+/// - `concealed`: a mask hides the settings of the unit.
+/// - `forces`: where `--force-new-cluster` is set.
+/// - `keys_of`, `lists`: the ID of the cluster that wrote the data, and the member IDs in that data.
+/// - `left_by`: the earlier run that masked the service.
+/// - `repointed`: why the service would use another directory than the inventory names.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ServiceReading<'a>(pub(super) &'a Json);
 

@@ -14,7 +14,7 @@ pub(super) fn check_others_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
     if history.is_from_backup() && history.restored_member().is_none() {
         members.extend(history.survivor());
     }
-    if !facts.is_on_hosts() {
+    if !facts.has_host_access() {
         return members.into_iter().try_for_each(|member| check_pod_fenced(facts, member));
     }
     let mut readable = Vec::new();
@@ -53,10 +53,10 @@ fn check_service_fenced(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChe
     let was_fenced = facts.history.has_done(Role::MoveOut, member);
     // A host's report that the member is not running is trusted only if that host has seen the process while the member
     // was serving (`is_process_trusted`). Otherwise the member's peer port must be closed too.
-    let answers = service.has_flag("answers") && !facts.member_state(member)?.is_process_trusted;
+    let peer_port_shows_life = service.has_flag("answers") && !facts.member_state(member)?.is_process_trusted;
     let problem = if service.has_flag("running") {
         "is running"
-    } else if answers || facts.client_port_responds(member)? {
+    } else if peer_port_shows_life || facts.client_port_responds(member)? {
         "still answers, so it may not run on the host that the inventory names"
     } else if !was_fenced && facts.is_attested(member)? && !has_host_answered(facts, member) {
         return Ok(()); // Its host came back after the others were fenced.
@@ -80,7 +80,7 @@ fn check_service_fenced(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChe
     })
 }
 
-/// Accepts an attestation for a member whose host is unreachable.
+/// Requires an attestation for a member whose host is unreachable, and no sign that the host is still on.
 fn check_attested_off(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
     let host = &facts.member_state(member)?.host;
     if facts.client_port_responds(member)? || facts.member_state(member)?.may_run {
@@ -125,16 +125,18 @@ fn check_attested_off(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheck
     Ok(())
 }
 
+/// Whether the member's host may have been reachable earlier in this run: a step was attempted for the member, or an
+/// approval request lists it as reachable.
 fn has_host_answered(facts: &SafetyCheckInput<'_>, member: &str) -> bool {
     let run = facts.run;
     let mut approvals = run.steps.iter().filter(|(path, _)| {
         run.plan.step(path).is_some_and(|step| matches!(step.kind, StepKind::Approve(_)))
     });
-    let lists = |names: &Vec<serde_json::Value>| names.iter().any(|name| name == member);
+    let includes_member = |names: &Vec<serde_json::Value>| names.iter().any(|name| name == member);
     facts.history.of_member(member).next().is_some()
         || run.ask.as_ref().is_some_and(|(_, request)| request.reachable.contains(member))
-        || approvals.any(|(_, row)| {
-            row.output().and_then(|out| out["reachable"].as_array()).is_some_and(lists)
+        || approvals.any(|(_, step_run)| {
+            step_run.output().and_then(|out| out["reachable"].as_array()).is_some_and(includes_member)
         })
 }
 
@@ -169,7 +171,7 @@ pub(super) fn check_quorum_still_lost(facts: &SafetyCheckInput<'_>) -> SafetyChe
             return refuse(format!(
                 "The voter {voter} is alive or may come back, and has newer data than any backup. Rebuild from it with \
                  {}. If it is lost, run {}",
-                if facts.is_on_hosts() { "etcd-rebuild-hosts" } else { "etcd-rebuild-statefulset" },
+                if facts.has_host_access() { "etcd-rebuild-hosts" } else { "etcd-rebuild-statefulset" },
                 facts.attest_command(voter)
             ));
         }
@@ -201,11 +203,11 @@ pub(super) fn check_start_is_irreversible(facts: &SafetyCheckInput<'_>) -> Safet
 pub(super) fn check_force_is_safe(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     let history = facts.history;
     let survivor = history.survivor().unwrap_or(facts.subject_member());
-    if facts.is_on_hosts() {
-        if let Some(place) = facts.service(survivor)?.string_field("forces") {
+    if facts.has_host_access() {
+        if let Some(flag_source) = facts.service(survivor)?.string_field("forces") {
             return refuse(format!(
-                "{survivor} is started with --force-new-cluster ({place}), so each restart would remove the members \
-                 that joined since. Remove the flag first"
+                "{survivor} is started with --force-new-cluster ({flag_source}), so each restart would remove the \
+                 members that joined since. Remove the flag first"
             ));
         }
         if history.survivor_choice_field("peers").is_some_and(|peers| peers[survivor] == "") {
@@ -224,7 +226,7 @@ pub(super) fn check_force_is_safe(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
     if may_return.len() <= facts.etcd_judgement()?.voters.len() / 2 {
         return Ok(());
     }
-    let remedy = if facts.is_on_hosts() {
+    let remedy = if facts.has_host_access() {
         "Make their hosts reachable and mount their volumes. If the data was deleted, revoke the attestation with \
          `quorate attest --revoke`, so that the host can confirm it. Otherwise use etcd-rebuild-hosts"
     } else {
@@ -243,16 +245,16 @@ fn is_data_gone_or_fenceable(
     voter: &str,
 ) -> Result<bool, UnmetCheck> {
     let (history, permanence) = (facts.history, facts.member_state(voter)?.permanence);
-    if !facts.is_on_hosts() {
+    if !facts.has_host_access() {
         return Ok(
             history.has_done(Role::OpenVolume, voter) || permanence == Some(Permanence::DiskGone)
         );
     }
     let has_fenced = history.all().any(|attempt| attempt.role == Some(Role::MoveOut));
-    let is_in_reach = if has_fenced {
+    let can_move_data = if has_fenced {
         history.has_done(Role::MoveOut, voter)
     } else {
         facts.is_reachable(voter)?
     };
-    Ok(is_in_reach && (facts.has_data(voter)? || permanence == Some(Permanence::DataGone)))
+    Ok(can_move_data && (facts.has_data(voter)? || permanence == Some(Permanence::DataGone)))
 }

@@ -37,14 +37,14 @@ pub(super) fn check_not_a_voter(facts: &SafetyCheckInput<'_>) -> SafetyCheckResu
     let state = facts.member_state(member)?;
     // Once this run has created a new cluster, the member's probed state still describes the old one. It then cannot
     // show that the member's data is safe to move aside.
-    let is_state_current = facts.is_on_hosts() && run.built.is_none();
+    let is_state_current = facts.has_host_access() && run.built.is_none();
     if etcd.voters.is_empty() {
-        let lack = if etcd.lacks_quorum() {
+        let problem = if etcd.lacks_quorum() {
             "the cluster has no quorum"
         } else {
             "no member lists the voters"
         };
-        let cause = format!("{member} may be a voter, and {lack}: {}", etcd.reason);
+        let cause = format!("{member} may be a voter, and {problem}: {}", etcd.reason);
         return if is_state_current && state.follows == Some(false) {
             Ok(())
         } else {
@@ -78,11 +78,11 @@ pub(super) fn check_no_force_flag(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
     let etcd = facts.etcd_judgement()?;
     for (name, state) in &etcd.members {
         let is_sole_voter = etcd.voters == [name.clone()];
-        let is_promoted = state.id.is_some() && state.id == facts.subject.id;
-        if let Some(place) = state.forces.as_ref().filter(|_| is_sole_voter || is_promoted) {
+        let is_subject = state.id.is_some() && state.id == facts.subject.id;
+        if let Some(flag_source) = state.forces.as_ref().filter(|_| is_sole_voter || is_subject) {
             return refuse(format!(
-                "{name} has --force-new-cluster ({place}), so its next start would remove every other member. Remove \
-                 the flag and restart it"
+                "{name} has --force-new-cluster ({flag_source}), so its next start would remove every other member. \
+                 Remove the flag and restart it"
             ));
         }
     }

@@ -95,9 +95,9 @@ pub(super) fn check_host_expendable(facts: &SafetyCheckInput<'_>) -> SafetyCheck
     facts.require_known_nodes()?;
     let node = facts.machines.node_of(host).map(|(_, state)| &state.node);
     let protection = facts.read(SafetyRead::Protection(host.to_owned()))?;
-    let own_boot = protection["own_boot_id"].as_str().and_then(|id| Uuid::parse_str(id).ok());
-    let is_own = own_boot.is_some() && node.is_some_and(|node| node.boot_id == own_boot);
-    if let Some(why) = protection["reason"].as_str().or(is_own.then_some("quorate runs on it")) {
+    let quorate_boot_id = protection["own_boot_id"].as_str().and_then(|id| Uuid::parse_str(id).ok());
+    let runs_quorate = quorate_boot_id.is_some() && node.is_some_and(|node| node.boot_id == quorate_boot_id);
+    if let Some(why) = protection["reason"].as_str().or(runs_quorate.then_some("quorate runs on it")) {
         return refuse(format!("{host} is never switched off or rebooted, because {why}"));
     }
     let is_control_plane = node.is_some_and(|node| node.control_plane);
@@ -112,21 +112,21 @@ pub(super) fn check_host_expendable(facts: &SafetyCheckInput<'_>) -> SafetyCheck
 
 fn check_quorum_without_host<'a>(facts: &SafetyCheckInput<'a>, host: &'a str) -> SafetyCheckResult {
     let etcd = facts.etcd_judgement()?;
-    let local = facts.machines.voters_at(facts.machines.place_of(host), etcd);
+    let host_voters = facts.machines.voters_at(facts.machines.place_of(host), etcd);
     let voters = etcd.members.iter().filter(|(_, state)| state.voter);
-    let (here, others): (Vec<_>, Vec<_>) = voters.partition(|(it, _)| local.names.contains(it));
-    let names = if local.is_assumed { "a possible voter".into() } else { text::list(&local.names) };
-    if here.iter().all(|(_, state)| state.permanence.is_some() && state.alive != Some(true)) {
+    let (on_host, others): (Vec<_>, Vec<_>) = voters.partition(|(it, _)| host_voters.names.contains(it));
+    let names = if host_voters.is_assumed { "a possible voter".into() } else { text::list(&host_voters.names) };
+    if on_host.iter().all(|(_, state)| state.permanence.is_some() && state.alive != Some(true)) {
         return Ok(());
     }
     if etcd.has_quorum() {
-        let left = others.iter().filter(|(_, it)| it.follows == Some(true) && !it.quiesced).count();
-        if left > etcd.voters.len() / 2 {
+        let remaining = others.iter().filter(|(_, it)| it.follows == Some(true) && !it.quiesced).count();
+        if remaining > etcd.voters.len() / 2 {
             return Ok(());
         }
         return refuse(format!(
-            "etcd needs {names} on {host} for its quorum: only {left} of the {} voters would be left. Bring another \
-             member back first",
+            "etcd needs {names} on {host} for its quorum: only {remaining} of the {} voters would be left. Bring \
+             another member back first",
             etcd.voters.len()
         ));
     }
@@ -148,14 +148,14 @@ fn check_other_api_server(facts: &SafetyCheckInput<'_>, host: &str) -> SafetyChe
         return Ok(());
     }
     facts.nodes.ok_or(UnmetCheck::NeedsNodes)?;
-    let Some(all) = facts.servers else {
+    let Some(api_servers) = facts.servers else {
         return Err(facts.inconclusive("The API servers could not be probed"));
     };
-    let is_other_ready = all.servers.iter().any(|server| {
+    let is_other_ready = api_servers.servers.iter().any(|server| {
         server.host.as_ref().is_some_and(|other| other.as_str() != host)
             && server.status.is_ready() == Some(true)
     });
-    if is_other_ready || !all.is_answering() {
+    if is_other_ready || !api_servers.is_answering() {
         return Ok(());
     }
     refuse(format!(
@@ -178,13 +178,13 @@ pub(super) fn check_fenced_node_down(facts: &SafetyCheckInput<'_>) -> SafetyChec
 pub(super) fn check_machine_off(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     facts.require_known_nodes()?;
     let Some(host) = facts.subject_host() else { return Ok(()) };
-    let was_switched = facts.history.has_attempted_on_host(Role::PowerOff, host);
+    let run_tried_power_off = facts.history.has_attempted_on_host(Role::PowerOff, host);
     match facts.is_powered_off(host)? {
         Some(false) => refuse(format!(
             "The power controller of {host} does not report it as off, so its volumes are not detached. Check who \
              switched it on"
         )),
-        None if was_switched => Err(UnmetCheck::Unknown(format!(
+        None if run_tried_power_off => Err(UnmetCheck::Unknown(format!(
             "The power controller of {host} does not confirm that it is off. Run `quorate doctor` to see why"
         ))),
         Some(true) | None => Ok(()),
@@ -228,8 +228,8 @@ pub(super) fn check_may_power_on(facts: &SafetyCheckInput<'_>) -> SafetyCheckRes
             "{host} stays off, because its node may have the out-of-service taint. Remove the taint first"
         )));
     }
-    let is_own = facts.history.has_attempted_on_host(Role::PowerOff, host);
-    if !is_own && facts.run.incident.is_some() && facts.machines.is_under_maintenance(host) {
+    let run_tried_power_off = facts.history.has_attempted_on_host(Role::PowerOff, host);
+    if !run_tried_power_off && facts.run.incident.is_some() && facts.machines.is_under_maintenance(host) {
         return refuse(format!(
             "{host} stays off, because its node is cordoned or under maintenance. Switch it on when that work is done"
         ));

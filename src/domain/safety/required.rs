@@ -35,17 +35,17 @@ const CHECKS_ON_RETRY: [Check; 11] = [
 pub(crate) fn checks_before_action(
     (run, history): (&Run, &ActionHistory<'_>),
     cluster: &Cluster,
-    at: &LocatedStep<'_>,
+    located: &LocatedStep<'_>,
     (call, role): (&Call, Option<Role>),
 ) -> (Vec<Check>, CheckSubject) {
     let mut subject = CheckSubject {
-        is_irreversible: at.step.irreversible,
+        is_irreversible: located.step.irreversible,
         is_action: true,
         ..CheckSubject::from_args(&call.args)
     };
-    let StepKind::Action(action) = &at.step.kind else { return (Vec::new(), subject) };
-    let on_hosts = cluster.etcd.has_host_access();
-    let step = PendingAction { run, history, step: at.step, action, call, role, on_hosts };
+    let StepKind::Action(action) = &located.step.kind else { return (Vec::new(), subject) };
+    let has_host_access = cluster.etcd.has_host_access();
+    let step = PendingAction { run, history, step: located.step, action, call, role, has_host_access };
     let mut checks = step.action_checks();
     if step.activates_restored_member() {
         checks.extend(step.activation_checks());
@@ -57,7 +57,7 @@ pub(crate) fn checks_before_action(
         subject.database =
             history.survivor_choice_field("bytes").and_then(serde_json::Value::as_i64);
     }
-    if run.steps.get(&at.path).is_some_and(|row| row.started && row.stage != StepStatus::Disproved)
+    if run.steps.get(&located.path).is_some_and(|step_run| step_run.started && step_run.stage != StepStatus::Disproved)
     {
         checks.retain(|check| CHECKS_ON_RETRY.contains(check));
     }
@@ -76,9 +76,9 @@ pub(crate) fn member_needing_wal_position<'c>(
     history: &ActionHistory<'_>,
     (call, role): (&'c Call, Option<Role>),
 ) -> Option<&'c str> {
-    let captures = (role == Some(Role::Snapshot) && call.text("of") != Some("scratch"))
+    let copies_data = (role == Some(Role::Snapshot) && call.text("of") != Some("scratch"))
         || (role == Some(Role::CopyData) && call.text("to") == Some("scratch"));
-    let member = call.text("member").filter(|_| captures && run.plan.is_rebuild())?;
+    let member = call.text("member").filter(|_| copies_data && run.plan.is_rebuild())?;
     (!history.has_done(Role::ReadWal, member)).then_some(member)
 }
 
@@ -90,7 +90,7 @@ struct PendingAction<'a> {
     action: &'a ActionCall,
     call: &'a Call,
     role: Option<Role>,
-    on_hosts: bool,
+    has_host_access: bool,
 }
 
 impl PendingAction<'_> {
@@ -116,12 +116,12 @@ impl PendingAction<'_> {
     /// Whether the step starts the survivor after the run has moved its data aside, and has moved nothing in since.
     fn starts_emptied_survivor(&self) -> bool {
         let member = self.member();
-        let mut moves = self.history.of_member(member).filter(|one| one.row.output().is_some());
-        let last = moves.rfind(|one| matches!(one.role, Some(Role::MoveOut | Role::MoveIn)));
+        let mut moves = self.history.of_member(member).filter(|attempt| attempt.step_run.output().is_some());
+        let last = moves.rfind(|attempt| matches!(attempt.role, Some(Role::MoveOut | Role::MoveIn)));
         self.action.traits.releases
             && self.is_rebuilding()
             && self.history.survivor() == Some(member)
-            && last.is_some_and(|one| one.role == Some(Role::MoveOut))
+            && last.is_some_and(|attempt| attempt.role == Some(Role::MoveOut))
     }
 
     fn has_copied_data(&self) -> bool {
@@ -158,14 +158,14 @@ impl PendingAction<'_> {
             }
             Role::MoveOut if self.is_rebuilding() => vec![Check::DataAccountedFor],
             Role::MoveOut => {
-                let is_for_good = self.run.past_return.is_some() || self.step.undo.is_empty();
-                applicable_checks([(Check::NotAVoter, is_for_good)])
+                let is_permanent = self.run.past_return.is_some() || self.step.undo.is_empty();
+                applicable_checks([(Check::NotAVoter, is_permanent)])
             }
             Role::AddLearner => applicable_checks([
                 (Check::SingleCluster, true),
-                (Check::JoinerEmpty, self.on_hosts),
+                (Check::JoinerEmpty, self.has_host_access),
                 (Check::NoForceFlag, true),
-                (Check::JoinerFits, self.on_hosts),
+                (Check::JoinerFits, self.has_host_access),
                 (Check::NoCorruptVoter, true),
             ]),
             Role::RemoveMember => vec![Check::HashMajority],
@@ -174,9 +174,9 @@ impl PendingAction<'_> {
             }
             Role::Promote => vec![Check::SingleCluster, Check::NoForceFlag],
             Role::Start => {
-                let is_new =
+                let is_new_member =
                     self.run.plan.is_rebuild() || history.has_done(Role::AddLearner, member);
-                applicable_checks([(Check::OwnData, !is_new)])
+                applicable_checks([(Check::OwnData, !is_new_member)])
             }
             Role::Mask => self.takedown_checks(false),
             Role::Stop => self.takedown_checks(true),
@@ -216,14 +216,14 @@ impl PendingAction<'_> {
     fn takedown_checks(&self, stops: bool) -> Vec<Check> {
         // Check the service only before the run first masks or stops the member. Afterwards, the run's own mask would
         // make it seem unable to start.
-        let is_first = self.on_hosts && !self.run.quiesced.contains_key(self.member());
+        let is_first_takedown = self.has_host_access && !self.run.quiesced.contains_key(self.member());
         if self.is_rebuilding() {
             let is_survivor = self.history.survivor().map(|survivor| survivor == self.member());
-            let leaves_others =
-                self.on_hosts && is_survivor != Some(true) && !self.history.is_from_backup();
+            let may_stop_last_survivor =
+                self.has_host_access && is_survivor != Some(true) && !self.history.is_from_backup();
             return applicable_checks([
-                (Check::Restartable, is_first && is_survivor != Some(false)),
-                (Check::NoEmptyBootstrap, stops && leaves_others),
+                (Check::Restartable, is_first_takedown && is_survivor != Some(false)),
+                (Check::NoEmptyBootstrap, stops && may_stop_last_survivor),
             ]);
         }
         let plan = &self.run.plan;
@@ -231,9 +231,9 @@ impl PendingAction<'_> {
             && !has_action(&plan.steps, &|call| call.traits.changes == ChangeScope::Membership);
         applicable_checks([
             // After a rebuild, the member to stop may belong to an old majority that has returned and accepts writes.
-            (Check::SingleCluster, stops && self.on_hosts && plan.is_rebuild()),
-            (Check::Restartable, is_first && restarts),
-            (Check::OwnData, is_first && restarts),
+            (Check::SingleCluster, stops && self.has_host_access && plan.is_rebuild()),
+            (Check::Restartable, is_first_takedown && restarts),
+            (Check::OwnData, is_first_takedown && restarts),
             (Check::QuorumPreserved, stops),
         ])
     }
@@ -243,7 +243,7 @@ fn applicable_checks<const N: usize>(checks: [(Check, bool); N]) -> Vec<Check> {
     checks.into_iter().filter_map(|(check, applies)| applies.then_some(check)).collect()
 }
 
-/// Whether any step performs such an action. `undo` and `finally` do not count.
+/// Whether any step performs an action that `matches`. `undo` and `finally` do not count.
 fn has_action(steps: &[Step], matches: &dyn Fn(&ActionCall) -> bool) -> bool {
     steps.iter().any(|step| {
         matches!(&step.kind, StepKind::Action(call) if matches(call))

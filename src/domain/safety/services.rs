@@ -35,9 +35,9 @@ pub(super) fn check_restartable(facts: &SafetyCheckInput<'_>) -> SafetyCheckResu
 }
 
 fn restart_obstacle(service: ServiceReading<'_>) -> Option<String> {
-    if let Some(place) = service.string_field("forces") {
+    if let Some(flag_source) = service.string_field("forces") {
         Some(format!(
-            "it runs with --force-new-cluster ({place}), so its next start would remove the other members"
+            "it runs with --force-new-cluster ({flag_source}), so its next start would remove the other members"
         ))
     } else if service.string_field("hangs_on") == Some("disk") {
         Some(
@@ -59,21 +59,21 @@ fn copy_obstacle(service: ServiceReading<'_>) -> Option<String> {
     } else if is_running && service.has_flag("concealed") {
         Some("someone has masked its unit".into())
     } else {
-        let counts = is_running || service.string_field("repointed").is_none();
-        service.string_field("unstartable").filter(|_| counts).map(str::to_owned)
+        let is_relevant = is_running || service.string_field("repointed").is_none();
+        service.string_field("unstartable").filter(|_| is_relevant).map(str::to_owned)
     }
 }
 
 /// The reason, if any, why the survivor would fail to start again after a stop. A restart by this run hides earlier
 /// crashes, so those are taken from the run's first reading of the service.
-fn survivor_obstacle(facts: &SafetyCheckInput<'_>, now: ServiceReading<'_>) -> Option<String> {
+fn survivor_obstacle(facts: &SafetyCheckInput<'_>, current: ServiceReading<'_>) -> Option<String> {
     let first = facts.history.completed(Role::ReadService, facts.subject_member()).next();
-    let first = first.and_then(|attempt| attempt.row.output()).map_or(now, ServiceReading);
-    let why = if let Some(why) = now.string_field("unstartable").or(first.string_field("failed")) {
+    let first = first.and_then(|attempt| attempt.step_run.output()).map_or(current, ServiceReading);
+    let why = if let Some(why) = current.string_field("unstartable").or(first.string_field("failed")) {
         why
     } else if first.has_flag("crashing") {
         "it keeps crashing (see its log)"
-    } else if now.has_flag("concealed") && !first.has_flag("concealed") {
+    } else if current.has_flag("concealed") && !first.has_flag("concealed") {
         "someone has masked it since it was read"
     } else {
         return None;
@@ -86,8 +86,8 @@ fn survivor_obstacle(facts: &SafetyCheckInput<'_>, now: ServiceReading<'_>) -> O
 /// A member without data exits at startup only because a running member tells it that the cluster already exists. While
 /// no member answers, two members without data can form an empty cluster under the old IDs, with no authentication.
 pub(super) fn check_no_empty_bootstrap(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
-    let stopped = facts.subject.member.as_deref();
-    if let Some(member) = stopped {
+    let member_to_stop = facts.subject.member.as_deref();
+    if let Some(member) = member_to_stop {
         let service = facts.service(member)?;
         if !service.has_flag("running") || service.is_known_without_data() {
             return Ok(());
@@ -99,13 +99,13 @@ pub(super) fn check_no_empty_bootstrap(facts: &SafetyCheckInput<'_>) -> SafetyCh
             }
         }
     }
-    let (mut reachable, mut unreachable, mut is_any_up) = (Vec::new(), Vec::new(), false);
+    let (mut reachable, mut unreachable, mut may_any_be_up) = (Vec::new(), Vec::new(), false);
     // Skip voters that have never started. They have no old ID to reuse, and one alone is not a quorum of the cluster
     // that it was added to.
     for voter in facts.established_voters()? {
         let state = facts.member_state(voter)?;
-        is_any_up |= state.alive != Some(false);
-        if Some(voter) != stopped
+        may_any_be_up |= state.alive != Some(false);
+        if Some(voter) != member_to_stop
             && !state.serving
             && !state.host.as_str().is_empty()
             && !facts.has_data(voter)?
@@ -125,7 +125,7 @@ pub(super) fn check_no_empty_bootstrap(facts: &SafetyCheckInput<'_>) -> SafetyCh
             ));
         }
     }
-    for member in unreachable.into_iter().filter(|_| is_any_up) {
+    for member in unreachable.into_iter().filter(|_| may_any_be_up) {
         if !cannot_start_empty(facts, member)? {
             return refuse(format!(
                 "The host of {member} did not answer. Without data, {member} could form an empty cluster while a \

@@ -53,7 +53,7 @@ pub(super) fn check_joiner_disk_space(facts: &SafetyCheckInput<'_>) -> SafetyChe
 fn check_database_fits(facts: &SafetyCheckInput<'_>, bytes: i64) -> SafetyCheckResult {
     let member = facts.subject_member();
     let space = facts.read(SafetyRead::Space(member.to_owned(), Some(bytes)))?;
-    space["lacks"].as_str().map_or(Ok(()), |lacks| {
-        refuse(format!("{member} cannot hold the database: {lacks}. Free some space on that disk"))
+    space["lacks"].as_str().map_or(Ok(()), |shortage| {
+        refuse(format!("{member} cannot hold the database: {shortage}. Free some space on that disk"))
     })
 }

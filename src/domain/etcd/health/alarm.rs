@@ -21,13 +21,14 @@ pub struct Alarm {
     /// `NOSPACE` or `CORRUPT`.
     pub kind: String,
     /// The affected member. `None` if etcd did not name one.
+    #[deprecated(note = "RENAME member_id")]
     pub about: Option<EtcdId>,
 }
 
 impl Alarm {
     /// Parses a status error such as `memberID:9372538179322589801 alarm:NOSPACE `. `None` for any other error.
-    fn parse(complaint: &str) -> Option<Self> {
-        let field = |name: &str| complaint.split_whitespace().find_map(|it| it.strip_prefix(name));
+    fn parse(error: &str) -> Option<Self> {
+        let field = |name: &str| error.split_whitespace().find_map(|it| it.strip_prefix(name));
         let about = field("memberID:").and_then(|id| id.parse().ok()).map(EtcdId);
         Some(Self { kind: field("alarm:")?.to_owned(), about })
     }
@@ -35,7 +36,7 @@ impl Alarm {
 
 /// The alarms in a member's status.
 pub fn alarms(status: &MemberStatus) -> impl Iterator<Item = Alarm> {
-    status.errors.iter().filter_map(|complaint| Alarm::parse(complaint))
+    status.errors.iter().filter_map(|error| Alarm::parse(error))
 }
 
 /// The kinds of active alarms in a cluster. `None` if no member answers.

@@ -37,8 +37,8 @@ pub fn judge_hashes(first: &VoterHashes, second: &VoterHashes) -> Result<CallSuc
         let message = "the voters' hashes changed between two readings, so they cannot be compared";
         return Err(Failure::new(ErrorKind::Moved, message));
     }
-    let hashes = text::list(first.iter().map(|(name, one)| {
-        let StoreHash { revision, compact_revision, hash } = one;
+    let hashes = text::list(first.iter().map(|(name, store_hash)| {
+        let StoreHash { revision, compact_revision, hash } = store_hash;
         format!("{name} has hash {hash} (revision {revision}, compact revision {compact_revision})")
     }));
     let member = outvoted_member(first).map_err(|why| {
@@ -57,17 +57,17 @@ fn outvoted_member(hashes: &VoterHashes) -> Result<Option<&MemberName>, String> 
     if hashes.len() < 2 {
         return Err("There is no second voter to compare with".into());
     }
-    let votes = |one: &StoreHash| hashes.values().filter(|other| *other == one).count();
-    let Some(majority) = hashes.values().find(|one| votes(one) > hashes.len() / 2) else {
+    let count_equal = |hash: &StoreHash| hashes.values().filter(|other| *other == hash).count();
+    let Some(majority) = hashes.values().find(|hash| count_equal(hash) > hashes.len() / 2) else {
         return Err("No majority of the voters has the same data".into());
     };
-    let mut dissenters = hashes.iter().filter(|(_, one)| *one != majority);
-    let Some((name, own)) = dissenters.next() else { return Ok(None) };
+    let mut dissenters = hashes.iter().filter(|(_, hash)| *hash != majority);
+    let Some((name, outvoted)) = dissenters.next() else { return Ok(None) };
     if dissenters.next().is_some() {
         Err("More than one voter differs from the majority".into())
-    } else if own.revision > majority.revision {
+    } else if outvoted.revision > majority.revision {
         Err(format!("{name} is ahead of the majority, so it may have writes that the others lost"))
-    } else if own.revision == majority.revision && own.compact_revision != majority.compact_revision
+    } else if outvoted.revision == majority.revision && outvoted.compact_revision != majority.compact_revision
     {
         Err(format!("{name} was compacted at another revision, so its hash cannot be compared"))
     } else {

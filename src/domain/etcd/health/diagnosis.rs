@@ -50,11 +50,15 @@ pub struct Diagnosis {
     /// Each fault with its remedy, the likeliest cause first.
     pub causes: Vec<String>,
     /// The full report, one finding per line, the most important first.
+    #[deprecated(note = "RENAME full_report")]
     pub page: String,
 }
 
-/// A fault: the number of peer connections that it breaks, and its description.
-struct DiagnosedFault(usize, String);
+/// A possible cause of the missing leader. Faults that break more peer connections are listed first.
+struct DiagnosedFault {
+    broken_connections: usize,
+    description: String,
+}
 
 /// Diagnoses a leaderless cluster. `reports` has each host's report, or why the host could not be queried.
 pub fn diagnose(
@@ -62,29 +66,29 @@ pub fn diagnose(
     reports: &BTreeMap<MemberName, Result<TimedHostReport, String>>,
     now: Time,
 ) -> Diagnosis {
-    let known = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().ok()?)));
-    let known: BTreeMap<&MemberName, &TimedHostReport> = known.collect();
+    let host_reports = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().ok()?)));
+    let host_reports: BTreeMap<&MemberName, &TimedHostReport> = host_reports.collect();
     let mut cluster = cluster.clone();
-    for (name, url) in known.values().flat_map(|reports| &reports.report.peers) {
+    for (name, url) in host_reports.values().flat_map(|reports| &reports.report.peers) {
         let named = cluster.etcd.members.iter_mut().filter(|member| member.name == *name);
         named.for_each(|member| member.peer.clone_from(url));
     }
-    let ours_ahead = -median_clock_offset(known.values().map(|reports| reports.ahead_ms).collect());
-    let now = Time(now.0 - ours_ahead);
-    let view = Diagnoser { cluster: &cluster, reports: known, now, own_clock_ahead_ms: ours_ahead };
-    let (certificates, off) = view.certificate_faults();
-    let all = [
-        view.process_faults(),
-        view.disk_faults(),
-        certificates,
-        view.connection_faults(),
-        view.slow_connection_faults(),
+    let own_clock_ahead_ms = -median_clock_offset(host_reports.values().map(|reports| reports.ahead_ms).collect());
+    let now = Time(now.0 - own_clock_ahead_ms);
+    let diagnoser = Diagnoser { cluster: &cluster, reports: host_reports, now, own_clock_ahead_ms };
+    let (certificate_faults, skewed_members) = diagnoser.certificate_faults();
+    let faults = [
+        diagnoser.process_faults(),
+        diagnoser.disk_faults(),
+        certificate_faults,
+        diagnoser.connection_faults(),
+        diagnoser.slow_connection_faults(),
     ];
-    let mut all: Vec<DiagnosedFault> = all.into_iter().flatten().collect();
-    all.sort_by_key(|cause| Reverse(cause.0));
-    let causes: Vec<String> = all.into_iter().map(|cause| cause.1).collect();
+    let mut faults: Vec<DiagnosedFault> = faults.into_iter().flatten().collect();
+    faults.sort_by_key(|cause| Reverse(cause.broken_connections));
+    let causes: Vec<String> = faults.into_iter().map(|cause| cause.description).collect();
 
-    let can_elect = view.can_elect();
+    let can_elect = diagnoser.can_elect();
     let mut lines = match causes.split_first() {
         Some((first, rest)) => {
             let first = if can_elect {
@@ -97,17 +101,17 @@ pub fn diagnose(
             let rest = rest.iter().map(|cause| format!("Also: {cause}"));
             std::iter::once(first).chain(rest).collect()
         }
-        None => vec![format!("No cause was found. {}", view.passed_checks_summary())],
+        None => vec![format!("No cause was found. {}", diagnoser.passed_checks_summary())],
     };
     if can_elect {
         lines.push(words::NO_CAUSE_ADVICE.into());
     }
-    let silent = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().err()?)));
-    lines.extend(silent.map(|(name, why)| {
+    let unqueried = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().err()?)));
+    lines.extend(unqueried.map(|(name, why)| {
         format!("Could not check the connections from {name}: {}", text::sentence(why))
     }));
-    lines.extend(view.unchecked_certificate_notes());
-    lines.extend(view.clock_skew_notes(&off));
+    lines.extend(diagnoser.unchecked_certificate_notes());
+    lines.extend(diagnoser.clock_skew_notes(&skewed_members));
     Diagnosis { causes, page: lines.join("\n") }
 }
 
@@ -139,8 +143,8 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn peer_connections(&self) -> impl Iterator<Item = (MemberPair, &'a PeerConnectResult)> {
-        self.host_reports().flat_map(|(from, seen)| {
-            seen.peer_connections
+        self.host_reports().flat_map(|(from, report)| {
+            report.peer_connections
                 .iter()
                 .map(|(to, connection)| ((from.clone(), to.clone()), connection))
         })
@@ -157,25 +161,29 @@ impl<'a> Diagnoser<'a> {
 
     /// True unless the member is known to be stopped, hung or stalled on its disk.
     fn appears_working(&self, name: &MemberName) -> bool {
-        self.reports.get(name).is_none_or(|TimedHostReport { report: seen, .. }| {
-            let halts = seen.write_ms.is_some_and(|ms| ms >= STALLED_DISK_MS);
-            seen.runs != Some(false) && seen.hang_cause.is_none() && !halts
+        self.reports.get(name).is_none_or(|TimedHostReport { report, .. }| {
+            let is_disk_stalled = report.write_ms.is_some_and(|ms| ms >= STALLED_DISK_MS);
+            report.runs != Some(false) && report.hang_cause.is_none() && !is_disk_stalled
         })
     }
 
     fn process_faults(&self) -> Vec<DiagnosedFault> {
-        let wrong = self.host_reports().filter_map(|(name, seen)| {
+        let faults = self.host_reports().filter_map(|(name, report)| {
             let host = self.host_name(name);
-            if let Some(why) = &seen.hang_cause {
+            if let Some(why) = &report.hang_cause {
                 let text = format!("{name} hangs: {why}. Check its process and the kernel log on {host}.");
-                return Some(DiagnosedFault(self.connections_per_member(), text));
+                return Some(DiagnosedFault {
+                    broken_connections: self.connections_per_member(),
+                    description: text,
+                });
             }
-            if seen.is_blank && seen.runs == Some(false) {
+            if report.is_blank && report.runs == Some(false) {
                 let text = format!(
                     "{name} is not running and has no data. Do not start it without its data. Mount its volume on \
                      {host}, or replace it once the other members have a leader."
                 );
-                return Some(DiagnosedFault(0, text)); // Ranked last: any other fault is quicker to fix.
+                // Ranked last: any other fault is quicker to fix.
+                return Some(DiagnosedFault { broken_connections: 0, description: text });
             }
             let text = || {
                 format!(
@@ -183,14 +191,17 @@ impl<'a> Diagnoser<'a> {
                     self.cluster.name
                 )
             };
-            (seen.runs == Some(false)).then(|| DiagnosedFault(self.connections_per_member(), text()))
+            (report.runs == Some(false)).then(|| DiagnosedFault {
+                broken_connections: self.connections_per_member(),
+                description: text(),
+            })
         });
-        wrong.collect()
+        faults.collect()
     }
 
     fn disk_faults(&self) -> Vec<DiagnosedFault> {
-        let slow = self.host_reports().filter_map(|(name, seen)| {
-            let ms = seen.write_ms.filter(|ms| *ms >= SLOW_LATENCY_MS)?;
+        let slow = self.host_reports().filter_map(|(name, report)| {
+            let ms = report.write_ms.filter(|ms| *ms >= SLOW_LATENCY_MS)?;
             Some(format!(
                 "The disk of {name} takes {} for a small write. A member that waits for its disk misses heartbeats, \
                  and the default election timeout is 1s. Check the disk load with `iostat -x 1` on {}.",
@@ -198,138 +209,138 @@ impl<'a> Diagnoser<'a> {
                 self.host_name(name)
             ))
         });
-        slow.map(|text| DiagnosedFault(self.connections_per_member(), text)).collect()
+        slow.map(|text| DiagnosedFault { broken_connections: self.connections_per_member(), description: text }).collect()
     }
 
     /// The certificate rejections, keyed by the rejecting member and the certificate's owner.
     fn certificate_rejections(&self) -> BTreeMap<MemberPair, CertificateRejection> {
-        let mut all = BTreeMap::new();
+        let mut rejections = BTreeMap::new();
         for ((from, to), connection) in self.peer_connections() {
             match connection {
                 // Both members may report the same rejection. The one that rejected the certificate knows the reason
                 // best, so its report takes precedence.
-                PeerConnectResult::Distrusts(doubt) => drop(all.insert((from, to), doubt.clone())),
-                PeerConnectResult::Refused(doubt) => {
-                    let doubt = self.refine_with_validity(&from, doubt);
-                    all.entry((to, from)).or_insert(doubt);
+                PeerConnectResult::Distrusts(rejection) => drop(rejections.insert((from, to), rejection.clone())),
+                PeerConnectResult::Refused(rejection) => {
+                    let rejection = self.refine_with_validity(&from, rejection);
+                    rejections.entry((to, from)).or_insert(rejection);
                 }
                 PeerConnectResult::Open { .. }
                 | PeerConnectResult::Closed(_)
                 | PeerConnectResult::Untold(_) => {}
             }
         }
-        all
+        rejections
     }
 
-    /// Adds detail to a peer's rejection (`doubt`) of the certificate of member `whose`. The validity period that the
+    /// Adds detail to a peer's rejection of the certificate of member `owner`. The validity period that the
     /// member's own host reports shows whether the certificate has expired or is not valid yet.
     fn refine_with_validity(
         &self,
-        whose: &MemberName,
-        doubt: &CertificateRejection,
+        owner: &MemberName,
+        rejection: &CertificateRejection,
     ) -> CertificateRejection {
-        let own = self.reports.get(whose).and_then(|reports| reports.report.certificate.as_ref());
-        let Some(own) = own else { return doubt.clone() };
-        match doubt {
+        let validity = self.reports.get(owner).and_then(|reports| reports.report.certificate.as_ref());
+        let Some(validity) = validity else { return rejection.clone() };
+        match rejection {
             CertificateRejection::Expired(None) | CertificateRejection::Unsaid
-                if self.now < own.from =>
+                if self.now < validity.from =>
             {
-                CertificateRejection::NotYet(Some(own.from))
+                CertificateRejection::NotYet(Some(validity.from))
             }
-            CertificateRejection::Unsaid if own.until <= self.now => {
-                CertificateRejection::Expired(Some(own.until))
+            CertificateRejection::Unsaid if validity.until <= self.now => {
+                CertificateRejection::Expired(Some(validity.until))
             }
-            CertificateRejection::Expired(None) => CertificateRejection::Expired(Some(own.until)),
+            CertificateRejection::Expired(None) => CertificateRejection::Expired(Some(validity.until)),
             CertificateRejection::Expired(_)
             | CertificateRejection::NotYet(_)
             | CertificateRejection::Issuer
             | CertificateRejection::Address
-            | CertificateRejection::Unsaid => doubt.clone(),
+            | CertificateRejection::Unsaid => rejection.clone(),
         }
     }
 
     /// The certificate faults, and the members that reject valid certificates because their clocks are wrong.
     fn certificate_faults(&self) -> (Vec<DiagnosedFault>, BTreeSet<MemberName>) {
-        let mut dated = BTreeMap::<String, BTreeSet<MemberName>>::new();
-        let mut off = BTreeMap::<MemberName, BTreeSet<MemberName>>::new();
-        let (mut issuers, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+        let mut invalid_dates = BTreeMap::<String, BTreeSet<MemberName>>::new();
+        let mut rejected_by_skewed_member = BTreeMap::<MemberName, BTreeSet<MemberName>>::new();
+        let (mut untrusted_issuers, mut address_mismatches) = (BTreeSet::new(), BTreeSet::new());
         let mut unexplained = BTreeSet::new();
-        for ((who, whose), doubt) in self.certificate_rejections() {
-            match doubt {
+        for ((rejecter, owner), rejection) in self.certificate_rejections() {
+            match rejection {
                 CertificateRejection::Expired(Some(until)) if until > self.now => {
-                    off.entry(who).or_default().insert(whose);
+                    rejected_by_skewed_member.entry(rejecter).or_default().insert(owner);
                 }
                 CertificateRejection::NotYet(Some(from)) if from <= self.now => {
-                    off.entry(who).or_default().insert(whose);
+                    rejected_by_skewed_member.entry(rejecter).or_default().insert(owner);
                 }
                 CertificateRejection::Expired(until) => {
-                    dated
+                    invalid_dates
                         .entry(words::describe_invalid_dates("expired", "at", until))
                         .or_default()
-                        .insert(whose);
+                        .insert(owner);
                 }
                 CertificateRejection::NotYet(from) => {
-                    dated
+                    invalid_dates
                         .entry(words::describe_invalid_dates(
                             "is not valid yet",
                             "and starts at",
                             from,
                         ))
                         .or_default()
-                        .insert(whose);
+                        .insert(owner);
                 }
-                CertificateRejection::Issuer => drop(issuers.insert((who, whose))),
-                CertificateRejection::Address => drop(addresses.insert((who, whose))),
-                CertificateRejection::Unsaid => drop(unexplained.insert((who, whose))),
+                CertificateRejection::Issuer => drop(untrusted_issuers.insert((rejecter, owner))),
+                CertificateRejection::Address => drop(address_mismatches.insert((rejecter, owner))),
+                CertificateRejection::Unsaid => drop(unexplained.insert((rejecter, owner))),
             }
         }
-        let dated = dated.into_iter().map(|(what, whose)| {
-            DiagnosedFault(
-                self.connections_per_member() * whose.len(),
-                self.renewal_advice(&whose, &what),
-            )
+        let invalid_dates = invalid_dates.into_iter().map(|(problem, owners)| {
+            DiagnosedFault {
+                broken_connections: self.connections_per_member() * owners.len(),
+                description: self.renewal_advice(&owners, &problem),
+            }
         });
-        let mut causes: Vec<DiagnosedFault> = dated.collect();
-        causes.extend(off.iter().map(|(who, whose)| {
-            let (host, ahead) = (self.host_name(who), self.clock_offset_ms(who));
-            DiagnosedFault(
-                2 * whose.len(),
-                words::describe_harmful_skew(host, ahead, &join_names(whose)),
-            )
+        let mut causes: Vec<DiagnosedFault> = invalid_dates.collect();
+        causes.extend(rejected_by_skewed_member.iter().map(|(rejecter, owners)| {
+            let (host, ahead) = (self.host_name(rejecter), self.clock_offset_ms(rejecter));
+            DiagnosedFault {
+                broken_connections: 2 * owners.len(),
+                description: words::describe_harmful_skew(host, ahead, &join_names(owners)),
+            }
         }));
         causes.extend(self.expired_ca_faults());
-        causes.extend(self.grouped_faults(&issuers, words::describe_untrusted_issuer));
-        causes.extend(self.grouped_faults(&addresses, |group| {
+        causes.extend(self.grouped_faults(&untrusted_issuers, words::describe_untrusted_issuer));
+        causes.extend(self.grouped_faults(&address_mismatches, |group| {
             words::describe_address_mismatch(self.cluster, group)
         }));
         causes.extend(self.grouped_faults(&unexplained, words::describe_unexplained_rejection));
-        (causes, off.into_keys().collect())
+        (causes, rejected_by_skewed_member.into_keys().collect())
     }
 
     /// Reports expired CA certificates, which invalidate all that they signed.
     fn expired_ca_faults(&self) -> Vec<DiagnosedFault> {
-        let mut over = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
-        for (name, seen) in self.host_reports() {
-            if let Some(one) = seen.authority.as_ref().filter(|one| one.until <= self.now) {
-                over.entry((one.until, &one.owner)).or_default().insert(self.host_name(name));
+        let mut hosts_by_expired_ca = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
+        for (name, report) in self.host_reports() {
+            if let Some(ca) = report.authority.as_ref().filter(|ca| ca.until <= self.now) {
+                hosts_by_expired_ca.entry((ca.until, &ca.owner)).or_default().insert(self.host_name(name));
             }
         }
-        let descriptions = over.into_iter().map(|((until, file), hosts)| {
-            DiagnosedFault(
-                hosts.len() * self.connections_per_member(),
-                words::describe_expired_ca(until, file, &join_names(hosts)),
-            )
+        let descriptions = hosts_by_expired_ca.into_iter().map(|((until, file), hosts)| {
+            DiagnosedFault {
+                broken_connections: hosts.len() * self.connections_per_member(),
+                description: words::describe_expired_ca(until, file, &join_names(hosts)),
+            }
         });
         descriptions.collect()
     }
 
-    fn renewal_advice(&self, whose: &BTreeSet<MemberName>, what: &str) -> String {
+    fn renewal_advice(&self, owners: &BTreeSet<MemberName>, problem: &str) -> String {
         let file = |name: &MemberName| {
-            let own = self.reports.get(name)?.report.certificate.as_ref()?;
-            Some(format!("{} on {}", own.owner, self.host_name(name)))
+            let certificate = self.reports.get(name)?.report.certificate.as_ref()?;
+            Some(format!("{} on {}", certificate.owner, self.host_name(name)))
         };
-        let files: Vec<String> = whose.iter().filter_map(file).collect();
-        words::advise_renewal(&join_names(whose), what, &files)
+        let files: Vec<String> = owners.iter().filter_map(file).collect();
+        words::advise_renewal(&join_names(owners), problem, &files)
     }
 
     fn grouped_faults(
@@ -337,43 +348,43 @@ impl<'a> Diagnoser<'a> {
         pairs: &BTreeSet<MemberPair>,
         describe: impl Fn(&ConnectionGroup) -> String,
     ) -> Vec<DiagnosedFault> {
-        let size = |group: &ConnectionGroup| match group {
+        let connection_count = |group: &ConnectionGroup| match group {
             ConnectionGroup::All => self.connections_per_member() * self.cluster.etcd.members.len(),
             ConnectionGroup::Between(_, others) => 2 * others.len(),
             ConnectionGroup::Towards(from, to) => from.len() * to.len(),
         };
         let groups = group_connections(pairs, self.cluster.etcd.members.len());
-        groups.iter().map(|group| DiagnosedFault(size(group), describe(group))).collect()
+        groups.iter().map(|group| DiagnosedFault { broken_connections: connection_count(group), description: describe(group) }).collect()
     }
 
     /// Reports failed connections to members that appear to be working.
     fn connection_faults(&self) -> Vec<DiagnosedFault> {
-        let mut all = BTreeMap::<PeerConnectFailure, BTreeSet<MemberPair>>::new();
-        for (pair, connection) in self.peer_connections() {
-            if let PeerConnectResult::Closed(how) = connection
-                && self.appears_working(&pair.1)
+        let mut pairs_by_failure = BTreeMap::<PeerConnectFailure, BTreeSet<MemberPair>>::new();
+        for ((from, to), connection) in self.peer_connections() {
+            if let PeerConnectResult::Closed(failure) = connection
+                && self.appears_working(&to)
             {
-                all.entry(*how).or_default().insert(pair);
+                pairs_by_failure.entry(*failure).or_default().insert((from, to));
             }
         }
-        let describe = |(how, pairs): (PeerConnectFailure, BTreeSet<MemberPair>)| {
+        let describe = |(failure, pairs): (PeerConnectFailure, BTreeSet<MemberPair>)| {
             self.grouped_faults(&pairs, |group| {
                 words::describe_failed_connections(
                     self.cluster,
-                    how,
+                    failure,
                     group,
                     self.is_reverse_open(group),
                 )
             })
         };
-        all.into_iter().flat_map(describe).collect()
+        pairs_by_failure.into_iter().flat_map(describe).collect()
     }
 
     /// Whether every connection in the group works in the reverse direction.
     fn is_reverse_open(&self, group: &ConnectionGroup) -> bool {
         let ConnectionGroup::Towards(from, to) = group else { return false };
-        let mut back = to.iter().flat_map(|to| from.iter().map(move |from| (to, from)));
-        back.all(|(to, from)| self.can_connect(to, from) == Some(true))
+        let mut reversed = to.iter().flat_map(|to| from.iter().map(move |from| (to, from)));
+        reversed.all(|(to, from)| self.can_connect(to, from) == Some(true))
     }
 
     fn slow_connection_faults(&self) -> Vec<DiagnosedFault> {
@@ -385,42 +396,43 @@ impl<'a> Diagnoser<'a> {
         self.grouped_faults(&slow.collect(), words::describe_slow_connections)
     }
 
-    /// Whether `from` can connect to `to`. `None` if that was not tested.
+    /// Whether `from` can connect to `to`, and the CA of neither has expired. A test that could not be completed counts
+    /// as a success. `None` if no test was made.
     fn can_connect(&self, from: &MemberName, to: &MemberName) -> Option<bool> {
         let connection = self.reports.get(from)?.report.peer_connections.get(to)?;
         let authorities = [from, to].map(|name| self.reports.get(name)?.report.authority.as_ref());
-        let is_over = authorities.into_iter().flatten().any(|one| one.until <= self.now);
+        let has_expired_ca = authorities.into_iter().flatten().any(|ca| ca.until <= self.now);
         Some(
             matches!(connection, PeerConnectResult::Open { .. } | PeerConnectResult::Untold(_))
-                && !is_over,
+                && !has_expired_ca,
         )
     }
 
     /// Whether some working member can reach a majority. Untested connections are assumed to work.
     fn can_elect(&self) -> bool {
-        let hears = |one: &MemberName, other: &MemberName| {
-            let directions = [self.can_connect(one, other), self.can_connect(other, one)];
-            one == other || directions.contains(&Some(true)) || !directions.contains(&Some(false))
+        let are_connected = |member: &MemberName, other: &MemberName| {
+            let directions = [self.can_connect(member, other), self.can_connect(other, member)];
+            member == other || directions.contains(&Some(true)) || !directions.contains(&Some(false))
         };
-        let all: Vec<&MemberName> =
+        let working: Vec<&MemberName> =
             self.member_names().filter(|name| self.appears_working(name)).collect();
-        let reach = |one: &&MemberName| all.iter().filter(|other| hears(one, other)).count();
-        all.iter().any(|one| reach(one) > self.cluster.etcd.members.len() / 2)
+        let reachable_count = |member: &&MemberName| working.iter().filter(|other| are_connected(member, other)).count();
+        working.iter().any(|member| reachable_count(member) > self.cluster.etcd.members.len() / 2)
     }
 
     /// Lists what was checked, for a report that found no fault.
     fn passed_checks_summary(&self) -> String {
-        let write = self.host_reports().filter_map(|(_, seen)| seen.write_ms).max();
-        let write = write.map_or(String::new(), |ms| {
+        let slowest_write = self.host_reports().filter_map(|(_, report)| report.write_ms).max();
+        let slowest_write = slowest_write.map_or(String::new(), |ms| {
             format!(" Disk writes take at most {}.", text::duration(Duration::from_millis(ms)))
         });
-        let asked: BTreeSet<MemberName> = self.reports.keys().map(|name| (*name).clone()).collect();
-        if asked.is_empty() {
+        let queried: BTreeSet<MemberName> = self.reports.keys().map(|name| (*name).clone()).collect();
+        if queried.is_empty() {
             return "No host could be queried.".into();
         }
         format!(
-            "Processes, name resolution, peer connections and peer certificates were checked on {}.{write}",
-            join_names(&asked)
+            "Processes, name resolution, peer connections and peer certificates were checked on {}.{slowest_write}",
+            join_names(&queried)
         )
     }
 
@@ -444,13 +456,13 @@ impl<'a> Diagnoser<'a> {
         self.reports.get(name).map_or(0, |reports| reports.ahead_ms + self.own_clock_ahead_ms)
     }
 
-    /// Reports skewed clocks. Skips the members in `explained`, whose skew is already reported as the cause of a certificate
-    /// rejection.
+    /// Reports skewed clocks. Skips the members in `explained`, whose skew is already reported as the cause of a
+    /// certificate rejection.
     fn clock_skew_notes(&self, explained: &BTreeSet<MemberName>) -> BTreeSet<String> {
-        let theirs = self.reports.keys().filter(|name| !explained.contains(**name));
-        let theirs = theirs.map(|name| (self.host_name(name), self.clock_offset_ms(name)));
-        let all = theirs.chain([("quorate's own machine", self.own_clock_ahead_ms)]);
-        let off = all.filter(|(_, ahead)| ahead.unsigned_abs() > TOLERATED_SKEW_MS);
-        off.map(|(whose, ahead)| words::describe_harmless_skew(whose, ahead)).collect()
+        let host_offsets = self.reports.keys().filter(|name| !explained.contains(**name));
+        let host_offsets = host_offsets.map(|name| (self.host_name(name), self.clock_offset_ms(name)));
+        let offsets = host_offsets.chain([("quorate's own machine", self.own_clock_ahead_ms)]);
+        let skewed = offsets.filter(|(_, ahead)| ahead.unsigned_abs() > TOLERATED_SKEW_MS);
+        skewed.map(|(machine, ahead)| words::describe_harmless_skew(machine, ahead)).collect()
     }
 }

@@ -28,16 +28,16 @@ pub fn revisions_to_hash(reads: &[(i64, i64)]) -> Vec<i64> {
         revisions.sort_unstable();
         revisions.get(revisions.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     };
-    let (before, after) = reads.iter().copied().unzip();
-    let (before, after) = (median(before), median(after));
-    let own =
-        |&(first, second): &(i64, i64)| if first > after { first } else { second.min(before) };
-    reads.iter().map(own).collect()
+    let (first_reads, second_reads) = reads.iter().copied().unzip();
+    let (median_first, median_second) = (median(first_reads), median(second_reads));
+    let revision_for_voter =
+        |&(first, second): &(i64, i64)| if first > median_second { first } else { second.min(median_first) };
+    reads.iter().map(revision_for_voter).collect()
 }
 
 /// Whether every voter that was hashed has the same data.
 pub fn is_unanimous(hashes: &VoterHashes) -> bool {
-    hashes.values().all(|one| Some(one) == hashes.values().next())
+    hashes.values().all(|hash| Some(hash) == hashes.values().next())
 }
 
 /// Judges two rounds of hashes. A difference counts only if both show it, because a compaction can fall into one.
@@ -54,8 +54,8 @@ pub fn judge_rounds(
     let majority = [second, first].into_iter().find_map(|round| majority_of(round, voters.len()));
     let Some(majority) = majority else {
         if second.keys().any(|a| second.keys().any(|b| differ(a, b))) {
-            let hashes = second.iter().map(|(name, one)| {
-                format!("{name} has hash {} at revision {}", one.hash, one.revision)
+            let hashes = second.iter().map(|(name, store_hash)| {
+                format!("{name} has hash {} at revision {}", store_hash.hash, store_hash.revision)
             });
             let message = format!(
                 "the voters hold different data, and no majority agrees: {}. Save a snapshot of each member with \

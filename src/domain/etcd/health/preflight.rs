@@ -80,13 +80,13 @@ pub struct Finding {
 impl Finding {
     /// Creates a finding. An `Err` gives the problem and its remedy.
     pub fn new(
-        what: Capability,
-        of: &(impl ToString + ?Sized),
-        found: Result<String, String>,
+        capability: Capability,
+        target: &(impl ToString + ?Sized),
+        result: Result<String, String>,
     ) -> Self {
-        let ok = found.is_ok();
-        let text = found.unwrap_or_else(|wrong| wrong);
-        Self { capability: what, target: of.to_string(), ok, text }
+        let ok = result.is_ok();
+        let text = result.unwrap_or_else(|problem| problem);
+        Self { capability, target: target.to_string(), ok, text }
     }
 }
 
@@ -101,9 +101,9 @@ impl From<&[Finding]> for Findings {
 }
 
 impl Findings {
-    /// Whether a capability that matches `such` failed its check.
-    pub fn any_failed(&self, such: impl Fn(Capability) -> bool) -> bool {
-        self.outcomes().any(|(what, ok)| !ok && such(what))
+    /// Whether a capability that matches `is_relevant` failed its check.
+    pub fn any_failed(&self, is_relevant: impl Fn(Capability) -> bool) -> bool {
+        self.outcomes().any(|(capability, ok)| !ok && is_relevant(capability))
     }
 
     /// Each checked capability, and whether it passed.

@@ -37,15 +37,15 @@ impl Toolset {
         members.into_iter().map(|name| (name.clone(), self.clone())).collect()
     }
 
-    /// Checks that the tools have the same minor version as `wrote`, the etcd version that wrote the data. `whose`
-    /// names the data's owner in the error message.
-    pub fn check_matches_version(&self, wrote: &str, whose: &str) -> Result<(), String> {
-        let Some((major, minor)) = minor_of(wrote) else { return Ok(()) };
+    /// Checks that the tools have the same minor version as `data_version`, the etcd version that wrote the data.
+    /// `owner` names the data's owner in the error message.
+    pub fn check_matches_version(&self, data_version: &str, owner: &str) -> Result<(), String> {
+        let Some((major, minor)) = minor_of(data_version) else { return Ok(()) };
         check_rebuildable((major, minor))?;
         for (key, Tool { path, version }) in [("etcd", &self.etcd), ("etcdutl", &self.etcdutl)] {
             if version != MEMBER_IMAGE_VERSION && minor_of(version) != Some((major, minor)) {
                 return Err(format!(
-                    "etcd.tools.{key} ({}) is {version}, but etcd {major}.{minor} wrote the data of {whose}. A \
+                    "etcd.tools.{key} ({}) is {version}, but etcd {major}.{minor} wrote the data of {owner}. A \
                      different minor version would change the data irreversibly. Install {key} {major}.{minor} on \
                      that host and set etcd.tools.{key} to its path.",
                     path.display()
@@ -87,23 +87,23 @@ pub fn check_version_compatibility(
     last_known: Option<&LastKnownState>,
     tools: Option<&Toolsets>,
 ) -> Result<(), String> {
-    let mut minors: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
+    let mut members_by_minor: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
     let (mut unreported, mut with_data) = (Vec::new(), Vec::new());
     for (name, readings) in &probe.evidence.members {
         let reported = reported_version(quiesced.get(name).unwrap_or(readings));
-        let may_be_read =
+        let has_data =
             probe.judgement.members.get(name).is_some_and(|m| m.data == Some(DataState::Present));
-        let seen = last_known.and_then(|row| row.versions.get(name)).filter(|_| may_be_read);
+        let last_seen_version = last_known.and_then(|stored| stored.versions.get(name)).filter(|_| has_data);
         let version = reported.map(|version| (version, ""));
-        match version.or(seen.map(|version| (version.as_str(), ", as last seen"))) {
-            Some((version, how)) => {
+        match version.or(last_seen_version.map(|version| (version.as_str(), ", as last seen"))) {
+            Some((version, note)) => {
                 let minor = minor_of(version)
                     .ok_or_else(|| format!("{name} reports an invalid version: {version:?}."))?;
-                let whose = format!("{name} ({version}{how})");
-                with_data.push((name, &readings.host, whose.clone()));
-                minors.entry(minor).or_default().push(whose);
+                let label = format!("{name} ({version}{note})");
+                with_data.push((name, &readings.host, label.clone()));
+                members_by_minor.entry(minor).or_default().push(label);
             }
-            None if may_be_read => {
+            None if has_data => {
                 unreported.push(name);
                 with_data.push((
                     name,
@@ -114,12 +114,12 @@ pub fn check_version_compatibility(
             None => {}
         }
     }
-    check_single_supported_minor(&minors, &unreported)?;
-    let Some(((major, minor), tools)) = minors.keys().next().zip(tools) else { return Ok(()) };
-    with_data.into_iter().try_for_each(|(name, host, whose)| {
+    check_single_supported_minor(&members_by_minor, &unreported)?;
+    let Some(((major, minor), tools)) = members_by_minor.keys().next().zip(tools) else { return Ok(()) };
+    with_data.into_iter().try_for_each(|(name, host, label)| {
         let Some(tools) = tools.get(name) else { return Ok(()) };
         tools
-            .check_matches_version(&format!("{major}.{minor}"), &whose)
+            .check_matches_version(&format!("{major}.{minor}"), &label)
             .map_err(|why| format!("{host}: {why}"))
     })
 }
@@ -131,12 +131,12 @@ pub fn older_joiners_warning<'m>(
     survivor: &MemberName,
     joiners: impl Iterator<Item = &'m MemberName>,
 ) -> Option<String> {
-    let own = minor_of(&tools.get(survivor)?.etcd.version)?;
+    let survivor_minor = minor_of(&tools.get(survivor)?.etcd.version)?;
     let older = joiners.filter_map(|name| {
         let version = &tools.get(name)?.etcd.version;
-        (minor_of(version)? < own).then(|| format!("{name} ({version})"))
+        (minor_of(version)? < survivor_minor).then(|| format!("{name} ({version})"))
     });
-    let (older, (major, minor)) = (older.collect::<Vec<_>>().join(", "), own);
+    let (older, (major, minor)) = (older.collect::<Vec<_>>().join(", "), survivor_minor);
     (!older.is_empty()).then(|| {
         format!(
             "The rebuilt cluster will run etcd {major}.{minor} and reject older members, but etcd.tools.etcd is older \
@@ -209,10 +209,10 @@ pub fn check_force_new_cluster((major, minor, patch): (u32, u32, u32)) -> Result
             "this repair needs 3.5 or newer to use --force-new-cluster, but found etcd {major}.{minor}"
         ));
     }
-    let has = |fault: &&ForceNewClusterBug| {
-        fault.fixed.iter().any(|(of, fixed)| *of == (major, minor) && patch < *fixed)
+    let is_affected_by = |bug: &&ForceNewClusterBug| {
+        bug.fixed.iter().any(|(fixed_minor, fixed)| *fixed_minor == (major, minor) && patch < *fixed)
     };
-    FORCE_NEW_CLUSTER_BUGS.iter().find(has).map_or(Ok(()), |ForceNewClusterBug { fixed, harm, source }| {
+    FORCE_NEW_CLUSTER_BUGS.iter().find(is_affected_by).map_or(Ok(()), |ForceNewClusterBug { fixed, harm, source }| {
         let fixed = fixed.iter().map(|((major, minor), patch)| format!("{major}.{minor}.{patch}"));
         let fixed = fixed.collect::<Vec<_>>().join(" and ");
         Err(format!("with --force-new-cluster etcd {major}.{minor}.{patch} {harm} ({source}; fixed in {fixed})"))

@@ -63,6 +63,7 @@ impl WarningKind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
     /// The kind of problem.
+    #[deprecated(note = "RENAME kind")]
     pub about: WarningKind,
     /// What is wrong, and what to do.
     pub text: String,
@@ -72,7 +73,7 @@ pub struct Warning {
 pub fn warnings(
     inventory: &Etcd,
     probe: &Observation,
-    row: Option<&LastKnownState>,
+    last_known: Option<&LastKnownState>,
     now: Time,
 ) -> BTreeSet<Warning> {
     let evidence = &probe.evidence;
@@ -80,24 +81,24 @@ pub fn warnings(
         .chain(rejection_warnings(probe))
         .chain(membership_warnings(inventory, probe));
     let all =
-        all.chain(moved_member_warnings(inventory, probe, row)).chain(stalled_join_warnings(probe));
-    all.chain(untrusted_source_warnings(row))
+        all.chain(moved_member_warnings(inventory, probe, last_known)).chain(stalled_join_warnings(probe));
+    all.chain(untrusted_source_warnings(last_known))
         .chain(force_flag_warnings(evidence))
         .chain(super::disk::disk_space_warnings(evidence))
         .chain(certificate_expiry_warnings(evidence, now))
         .collect()
 }
 
-/// Warns if the voter list cannot be read for a reason that needs an operator.
+/// Warns if the voter list has never been read, etcd rejects the read, or the members have split into two clusters.
 fn unreadable_voters_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
     let is_forming = probe.judgement.quorum == Quorum::Forming;
-    let never = is_forming.then(|| probe.judgement.reason.clone());
+    let forming_warning = is_forming.then(|| probe.judgement.reason.clone());
     let is_split = !probe.evidence.split_reads.is_empty();
-    let duration = is_split || (probe.evidence.refused && !is_forming);
-    let why = probe.evidence.read_error.clone().filter(|_| duration);
-    let about = if is_split { WarningKind::Split } else { WarningKind::Unread };
-    let never = never.map(|text| Warning { about: WarningKind::Unread, text });
-    never.into_iter().chain(why.map(|text| Warning { about, text }))
+    let needs_operator = is_split || (probe.evidence.refused && !is_forming);
+    let read_error = probe.evidence.read_error.clone().filter(|_| needs_operator);
+    let kind = if is_split { WarningKind::Split } else { WarningKind::Unread };
+    let forming_warning = forming_warning.map(|text| Warning { about: WarningKind::Unread, text });
+    forming_warning.into_iter().chain(read_error.map(|text| Warning { about: kind, text }))
 }
 
 const REVISION_AHEAD_WARNING: &str = "The voters' data has diverged: a voter reported a revision higher than a later linearizable \
@@ -106,32 +107,32 @@ const REVISION_AHEAD_WARNING: &str = "The voters' data has diverged: a voter rep
 
 /// Warns of voters that have applied as much of the log as another voter but have a lower revision.
 ///
-/// etcd does not sample the index and the revision in a status atomically, so revisions are compared with `read`, the
-/// revision of an earlier probe's linearizable read. `previous` holds the warnings already reported. Each of those is
-/// repeated until all voters report the same index and revision, or the member is replaced.
+/// etcd does not sample the index and the revision in a status atomically, so revisions are compared with
+/// `earlier_revision`, the revision of an earlier probe's linearizable read. `previous` holds the warnings already
+/// reported. Each of those is repeated until all voters report the same index and revision, or the member is replaced.
 pub fn divergence_warnings(
     probe: &Observation,
-    read: Option<i64>,
+    earlier_revision: Option<i64>,
     previous: &[Warning],
 ) -> Vec<Warning> {
-    let set = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
-    let Some((set, read)) = set.zip(read) else {
-        return previous.iter().filter(|one| one.about == WarningKind::Diverged).cloned().collect();
+    let quorum_read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+    let Some((quorum_read, earlier_revision)) = quorum_read.zip(earlier_revision) else {
+        return previous.iter().filter(|warning| warning.about == WarningKind::Diverged).cloned().collect();
     };
-    let is_current = |name, id| {
+    let index_and_revision = |name, id| {
         let status = probe.evidence.members.get(name)?.client.value()?;
-        let is_it = status.member_id == id && status.cluster_id == set.cluster_id;
-        is_it.then_some((status.applied_index, status.revision))
+        let has_expected_ids = status.member_id == id && status.cluster_id == quorum_read.cluster_id;
+        has_expected_ids.then_some((status.applied_index, status.revision))
     };
-    let all: Vec<_> = set.voters().map(|(name, listed)| is_current(name, listed.id)).collect();
-    if all.iter().all(|one| one.is_some() && *one == all[0]) {
+    let positions: Vec<_> = quorum_read.voters().map(|(name, listed)| index_and_revision(name, listed.id)).collect();
+    if positions.iter().all(|position| position.is_some() && *position == positions[0]) {
         return Vec::new();
     }
-    // Find the lowest applied index at which a voter has reached revision `read`. A voter that has applied that index
-    // but is still below `read` has diverged. `read` is one probe old, so under heavy writes this detects only a voter
-    // that lacks more revisions than are written between two probes.
-    let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
-    let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
+    // Find the lowest applied index at which a voter has reached revision `earlier_revision`. A voter that has applied
+    // that index but is still below `earlier_revision` has diverged. `earlier_revision` is one probe old, so under
+    // heavy writes this detects only a voter that lacks more revisions than are written between two probes.
+    let first_caught_up = positions.iter().flatten().filter(|(_, revision)| *revision >= earlier_revision).min();
+    let lagging = quorum_read.voters().zip(&positions).filter_map(|((name, listed), position)| {
         let text = format!(
             "{name} (member {}) has applied the same log as the other voters but has a lower revision, so their data \
              has diverged. Each side may hold acknowledged writes that the other lacks, and no loss record covers \
@@ -139,18 +140,18 @@ pub fn divergence_warnings(
              you choose to discard.",
             listed.id
         );
-        let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
-            applied >= *enough && revision < read
+        let lacks_revisions = position.zip(first_caught_up).is_some_and(|((applied, revision), (caught_up_index, _))| {
+            applied >= *caught_up_index && revision < earlier_revision
         });
-        Some(Warning { about: WarningKind::Diverged, text }).filter(|it| lacks || previous.contains(it))
+        Some(Warning { about: WarningKind::Diverged, text }).filter(|it| lacks_revisions || previous.contains(it))
     });
-    let mut found: Vec<Warning> = warn.collect();
+    let mut found: Vec<Warning> = lagging.collect();
     // The members' statuses were requested before the linearizable read, so a status with a higher revision shows
     // divergence. The warning names no member, because nothing shows which side has the right data.
-    let is_beyond = all.iter().flatten().any(|(_, revision)| *revision > set.revision);
-    let beyond = Warning { about: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
-    if found.is_empty() && (is_beyond || previous.contains(&beyond)) {
-        found.push(beyond);
+    let is_any_ahead_of_read = positions.iter().flatten().any(|(_, revision)| *revision > quorum_read.revision);
+    let ahead_warning = Warning { about: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
+    if found.is_empty() && (is_any_ahead_of_read || previous.contains(&ahead_warning)) {
+        found.push(ahead_warning);
     }
     found
 }
@@ -158,18 +159,18 @@ pub fn divergence_warnings(
 /// Warns of members that reject quorate's requests, grouped by message. Skipped while the verdict is `forming`, whose
 /// own warning covers them.
 fn rejection_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
-    let mut report: Vec<(&str, Vec<String>)> = Vec::new();
+    let mut ports_by_reason: Vec<(&str, Vec<String>)> = Vec::new();
     let is_forming = probe.judgement.quorum == Quorum::Forming;
     for (name, member) in probe.evidence.members.iter().filter(|_| !is_forming) {
         for (port, detail) in rejecting_ports(member) {
             let who = format!("{name} ({port})");
-            match report.iter_mut().find(|(known, _)| *known == detail) {
+            match ports_by_reason.iter_mut().find(|(known, _)| *known == detail) {
                 Some((_, sharing)) => sharing.push(who),
-                None => report.push((detail, vec![who])),
+                None => ports_by_reason.push((detail, vec![who])),
             }
         }
     }
-    report.into_iter().map(|(detail, who)| {
+    ports_by_reason.into_iter().map(|(detail, who)| {
         let text = format!("{} cannot be queried: {}", text::list(who), text::sentence(detail));
         Warning { about: WarningKind::Refused, text }
     })
@@ -184,12 +185,12 @@ fn rejecting_ports(member: &MemberEvidence) -> impl Iterator<Item = (&'static st
 
 /// Warns of differences between the member list and the inventory, and of voters that never started.
 fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<Item = Warning> {
-    let set = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
-    let all = set.into_iter().flat_map(|set| set.members.iter()).flat_map(|(name, listed)| {
+    let read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+    let all = read.into_iter().flat_map(|read| read.members.iter()).flat_map(|(name, listed)| {
         let member = inventory.members.iter().find(|member| member.name == *name);
-        let spelling = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
-        let is_unlisted = member.is_none() && inventory.discovery.is_none();
-        let unknown = is_unlisted.then(|| uninventoried_member_warning(name, listed, probe));
+        let url_mismatch = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
+        let is_not_in_inventory = member.is_none() && inventory.discovery.is_none();
+        let unknown = is_not_in_inventory.then(|| uninventoried_member_warning(name, listed, probe));
         let unstarted = listed.never_started() && !listed.learner;
         let unstarted = unstarted.then(|| {
             format!(
@@ -199,7 +200,7 @@ fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<I
                 listed.id
             )
         });
-        [spelling, member.and_then(|member| name_mismatch_warning(member, listed)), unknown, unstarted]
+        [url_mismatch, member.and_then(|member| name_mismatch_warning(member, listed)), unknown, unstarted]
     });
     all.flatten().map(|text| Warning { about: WarningKind::Members, text })
 }
@@ -223,28 +224,28 @@ fn stalled_join_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
 fn moved_member_warnings(
     inventory: &Etcd,
     probe: &Observation,
-    row: Option<&LastKnownState>,
+    last_known: Option<&LastKnownState>,
 ) -> Vec<Warning> {
-    let Some(row) = row.filter(|_| !probe.judgement.voters_current) else { return Vec::new() };
+    let Some(last_known) = last_known.filter(|_| !probe.judgement.voters_current) else { return Vec::new() };
     let warn = |entry: &Member| {
         let (name, cluster) = (&entry.name, &probe.evidence.cluster);
-        let state = probe.judgement.members.get(name).filter(|one| one.alive.is_none())?;
-        let data = if state.data == Some(DataState::Present) {
+        let state = probe.judgement.members.get(name).filter(|state| state.alive.is_none())?;
+        let data_advice = if state.data == Some(DataState::Present) {
             " The new machine has its data: give that machine the old address and start the member, or let a \
              rebuild read the data there."
         } else {
             ""
         };
         let text = format!(
-            "{name} last ran at {}, but its inventory entry now names {}, so the old machine is not probed.{data} If \
-             the old machine is permanently off, run `quorate attest {cluster} {name} --gone --despite-data \
-             --reason '…'`.",
-            row.voters.members.get(name)?.peer_urls.join(", "),
+            "{name} last ran at {}, but its inventory entry now names {}, so the old machine is not \
+             probed.{data_advice} If the old machine is permanently off, run `quorate attest {cluster} {name} --gone \
+             --despite-data --reason '…'`.",
+            last_known.voters.members.get(name)?.peer_urls.join(", "),
             entry.peer
         );
         Some(Warning { about: WarningKind::Members, text })
     };
-    inventory.members.iter().filter(|entry| row.has_entry_moved(entry)).filter_map(warn).collect()
+    inventory.members.iter().filter(|entry| last_known.has_entry_moved(entry)).filter_map(warn).collect()
 }
 
 fn uninventoried_member_warning(
@@ -252,9 +253,9 @@ fn uninventoried_member_warning(
     listed: &ListedMember,
     probe: &Observation,
 ) -> String {
-    let called: &str = if listed.name.is_empty() { "unnamed" } else { &listed.name };
+    let etcd_name: &str = if listed.name.is_empty() { "unnamed" } else { &listed.name };
     let ListedMember { id, .. } = listed;
-    let is_gone = probe.judgement.members.get(name).is_some_and(|one| one.permanence.is_some());
+    let is_gone = probe.judgement.members.get(name).is_some_and(|state| state.permanence.is_some());
     let role = if listed.learner { "learner" } else { "voter" };
     let advice = if listed.learner {
         format!(
@@ -279,7 +280,7 @@ fn uninventoried_member_warning(
         )
     };
     format!(
-        "etcd lists a {role} that is not in the inventory: {called} ({id}), peer URL {name}. {advice}"
+        "etcd lists a {role} that is not in the inventory: {etcd_name} ({id}), peer URL {name}. {advice}"
     )
 }
 
@@ -289,10 +290,10 @@ fn peer_url_mismatch_warning(
     peer: &str,
     listed: &ListedMember,
 ) -> Option<String> {
-    let plain = |url: &str| url.trim_end_matches('/').to_owned();
-    let urls: Vec<String> = listed.peer_urls.iter().map(|url| plain(url)).collect();
+    let trim_slash = |url: &str| url.trim_end_matches('/').to_owned();
+    let urls: Vec<String> = listed.peer_urls.iter().map(|url| trim_slash(url)).collect();
     let first = urls.first()?;
-    (!urls.contains(&plain(peer))).then(|| {
+    (!urls.contains(&trim_slash(peer))).then(|| {
         format!(
             "etcd lists {name} (member {}) with the peer URL {first}, but the inventory has {peer}. \
              Set `peer: {first}`.",
@@ -305,21 +306,21 @@ fn peer_url_mismatch_warning(
 /// so it could not rejoin. Members managed by custom commands are exempt, because those commands can set the name, as
 /// the ones for k3s do.
 fn name_mismatch_warning(member: &Member, listed: &ListedMember) -> Option<String> {
-    let (name, own) = (&member.name, &listed.name);
-    let keeps_its_own = member.service.platform().has_service_file;
-    (keeps_its_own && !own.is_empty() && own != name.as_str()).then(|| {
+    let (name, etcd_name) = (&member.name, &listed.name);
+    let has_service_file = member.service.platform().has_service_file;
+    (has_service_file && !etcd_name.is_empty() && etcd_name != name.as_str()).then(|| {
         format!(
-            "{name} runs with --name={own} and cannot rejoin under a different name. Set `name: {own}` in \
+            "{name} runs with --name={etcd_name} and cannot rejoin under a different name. Set `name: {etcd_name}` in \
              `etcd.members`."
         )
     })
 }
 
-fn untrusted_source_warnings(row: Option<&LastKnownState>) -> impl Iterator<Item = Warning> {
-    let all = row.into_iter().flat_map(LastKnownState::source_contradictions);
-    all.map(|one| {
-        let (report, member) = (&one.report, &one.member);
-        let advice = if one.source == SourceKind::Prometheus {
+fn untrusted_source_warnings(last_known: Option<&LastKnownState>) -> impl Iterator<Item = Warning> {
+    let contradictions = last_known.into_iter().flat_map(LastKnownState::source_contradictions);
+    contradictions.map(|contradiction| {
+        let (report, member) = (&contradiction.report, &contradiction.member);
+        let advice = if contradiction.source == SourceKind::Prometheus {
             "Check the target's error in Prometheus, and etcd's `--listen-metrics-urls`".to_owned()
         } else {
             format!("Check `host`, `service`, `data_dir` and `metrics` of {member} in the inventory")
@@ -333,9 +334,9 @@ fn untrusted_source_warnings(row: Option<&LastKnownState>) -> impl Iterator<Item
 
 fn force_flag_warnings(evidence: &EtcdEvidence) -> impl Iterator<Item = Warning> {
     evidence.members.iter().filter_map(|(name, readings)| {
-        let place = readings.process.value()?.as_ref()?.forces.as_ref()?;
+        let flag_source = readings.process.value()?.as_ref()?.forces.as_ref()?;
         let text = format!(
-            "{name} runs with --force-new-cluster ({place}). Its next start will remove all other members from \
+            "{name} runs with --force-new-cluster ({flag_source}). Its next start will remove all other members from \
              its cluster. Remove the flag before {name} restarts."
         );
         Some(Warning { about: WarningKind::ForceNewCluster, text })
@@ -346,10 +347,10 @@ fn certificate_expiry_warnings(
     evidence: &EtcdEvidence,
     now: Time,
 ) -> impl Iterator<Item = Warning> {
-    evidence.certificates.iter().filter(move |one| one.is_renewal_overdue(now)).map(move |one| {
-        let (whose, until) = (&one.owner, one.until);
-        let ends = if until <= now { "expired" } else { "expires" };
-        let text = format!("The certificate of {whose} {ends} at {}. Renew it.", text::time(until));
+    evidence.certificates.iter().filter(move |certificate| certificate.is_renewal_overdue(now)).map(move |certificate| {
+        let (owner, until) = (&certificate.owner, certificate.until);
+        let verb = if until <= now { "expired" } else { "expires" };
+        let text = format!("The certificate of {owner} {verb} at {}. Renew it.", text::time(until));
         Warning { about: WarningKind::Certificate, text }
     })
 }

@@ -27,8 +27,8 @@ impl QuorumRead {
 impl EtcdEvidence {
     /// A member's own member list, from either of its ports. It is not linearizable.
     fn member_list_from(&self, member: &MemberName) -> Option<&[ListedMember]> {
-        let by_peer = || Some(&self.members.get(member)?.peer.value()?.members);
-        self.local_lists.get(member).or_else(by_peer).map(Vec::as_slice)
+        let from_peer_port = || Some(&self.members.get(member)?.peer.value()?.members);
+        self.local_lists.get(member).or_else(from_peer_port).map(Vec::as_slice)
     }
 }
 
@@ -42,17 +42,17 @@ impl LastKnownState {
         judgement: &Judgement,
         inventory: &[Member],
     ) -> Self {
-        let Some((first, own)) = self.voters.sole_started_voter() else { return self };
-        let (first, own) = (first.clone(), own.id);
+        let Some((first_voter, listed)) = self.voters.sole_started_voter() else { return self };
+        let (first_voter, first_id) = (first_voter.clone(), listed.id);
         let is_intact = judgement
             .members
-            .get(&first)
+            .get(&first_voter)
             .is_some_and(|state| state.alive == Some(true) && state.replaced.is_none());
-        let list = evidence.member_list_from(&first).unwrap_or_default();
-        if !is_intact || list.iter().all(|listed| listed.id != own) {
+        let list = evidence.member_list_from(&first_voter).unwrap_or_default();
+        if !is_intact || list.iter().all(|listed| listed.id != first_id) {
             return self;
         }
-        for listed in list.iter().filter(|listed| !listed.learner && listed.id != own) {
+        for listed in list.iter().filter(|listed| !listed.learner && listed.id != first_id) {
             // Skip a member that is known to have left. It is listed only if the voter's data was reverted to an older
             // state.
             if self.given_up.contains(&(self.voters.cluster_id, listed.id)) {
@@ -62,7 +62,7 @@ impl LastKnownState {
             let name = match known {
                 Some((name, known)) if !known.learner && known != listed => name.clone(),
                 Some(_) => continue,
-                None => inventory_name_or_url(listed, inventory, &first),
+                None => inventory_name_or_url(listed, inventory, &first_voter),
             };
             Arc::make_mut(&mut self.voters.members).insert(name, listed.clone());
         }
@@ -74,10 +74,10 @@ impl LastKnownState {
 fn inventory_name_or_url(
     listed: &ListedMember,
     inventory: &[Member],
-    first: &MemberName,
+    first_voter: &MemberName,
 ) -> MemberName {
     let entry =
-        inventory.iter().find(|entry| entry.name != *first && has_same_peer_address(listed, entry));
+        inventory.iter().find(|entry| entry.name != *first_voter && has_same_peer_address(listed, entry));
     let url = || listed.peer_urls.first().map_or("?", |url| url.trim_end_matches('/')).into();
     entry.map_or_else(url, |entry| entry.name.clone())
 }

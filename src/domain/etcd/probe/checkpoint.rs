@@ -31,12 +31,12 @@ impl HistoryCheckpoint {
     /// Whether `hashes` are of another history. Equal keys hash differently after a later compaction, which therefore
     /// proves nothing. But a compaction is never undone.
     pub(crate) fn is_contradicted_by(&self, hashes: &HistoryHashes) -> bool {
-        let known = self.hash;
-        hashes.earlier.filter(|now| now.revision == known.revision).is_some_and(|now| {
-            let is_comparable = now.compact_revision == known.compact_revision
+        let stored = self.hash;
+        hashes.earlier.filter(|rehashed| rehashed.revision == stored.revision).is_some_and(|rehashed| {
+            let is_comparable = rehashed.compact_revision == stored.compact_revision
                 && hashes.latest.version == self.version;
-            (is_comparable && now.hash != known.hash)
-                || now.compact_revision.max(0) < known.compact_revision
+            (is_comparable && rehashed.hash != stored.hash)
+                || rehashed.compact_revision.max(0) < stored.compact_revision
         })
     }
 }

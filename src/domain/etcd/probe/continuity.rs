@@ -18,19 +18,19 @@ pub struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    /// Whether the cluster that answers in this probe (`now`) descends from `self` and not from `ours`. `ours` is the
-    /// cluster that quorate manages. `self` is one with a different history that was seen earlier at the same
-    /// addresses.
+    /// Whether the cluster that answers in this probe (`current`) descends from `self` and not from `managed`.
+    /// `managed` is the cluster that quorate manages. `self` is one with a different history that was seen earlier at
+    /// the same addresses.
     ///
-    /// False if `self` had the cluster ID and all voter IDs of `ours`. The two are then one raft group, in which one
+    /// False if `self` had the cluster ID and all voter IDs of `managed`. The two are then one raft group, in which one
     /// history overwrites the other.
-    pub fn is_continued_by(&self, now: &Self, ours: &Self) -> bool {
-        if now.cluster_id != self.cluster_id {
+    pub fn is_continued_by(&self, current: &Self, managed: &Self) -> bool {
+        if current.cluster_id != self.cluster_id {
             return false;
         }
-        let mut only_ours = ours.voters.difference(&self.voters).peekable();
-        self.cluster_id != ours.cluster_id
-            || (only_ours.peek().is_some() && !only_ours.any(|id| now.voters.contains(id)))
+        let mut only_in_managed = managed.voters.difference(&self.voters).peekable();
+        self.cluster_id != managed.cluster_id
+            || (only_in_managed.peek().is_some() && !only_in_managed.any(|id| current.voters.contains(id)))
     }
 }
 

@@ -86,13 +86,13 @@ impl HistoryDoubt {
         sign: DoubtSign,
         read: &QuorumRead,
         evidence: &EtcdEvidence,
-        row: &LastKnownState,
+        last_known: &LastKnownState,
         now: Time,
     ) -> Self {
         // Hashes are not compared in every probe, so the reads since the checkpoint may be of the new history.
-        let checkpoint = row.checkpoint.as_deref().filter(|_| sign == DoubtSign::OtherHash);
+        let checkpoint = last_known.checkpoint.as_deref().filter(|_| sign == DoubtSign::OtherHash);
         let (last_seen, last_revision) =
-            checkpoint.map_or((row.at, row.voters.revision), |it| (it.at, it.hash.revision));
+            checkpoint.map_or((last_known.at, last_known.voters.revision), |it| (it.at, it.hash.revision));
         Self {
             sign,
             since: now,
@@ -100,7 +100,7 @@ impl HistoryDoubt {
             last_revision,
             cluster: read.cluster_identity(),
             revision: read.revision,
-            has_new_wals: row.is_majority(|name| row.has_same_wal(evidence, name) == Some(false)),
+            has_new_wals: last_known.is_majority(|name| last_known.has_same_wal(evidence, name) == Some(false)),
         }
     }
 
@@ -109,20 +109,20 @@ impl HistoryDoubt {
         &self,
         read: &QuorumRead,
         evidence: &EtcdEvidence,
-        row: &LastKnownState,
+        last_known: &LastKnownState,
     ) -> bool {
-        let ours = row.voters.cluster_identity();
-        if read.cluster_id != ours.cluster_id {
+        let former = last_known.voters.cluster_identity();
+        if read.cluster_id != former.cluster_id {
             return true;
         }
-        if self.cluster.cluster_id != ours.cluster_id
-            || !ours.voters.is_subset(&self.cluster.voters)
+        if self.cluster.cluster_id != former.cluster_id
+            || !former.voters.is_subset(&self.cluster.voters)
         {
-            return self.cluster.is_continued_by(&read.cluster_identity(), &ours);
+            return self.cluster.is_continued_by(&read.cluster_identity(), &former);
         }
         // The two histories have the same IDs, so only the data directories tell them apart.
         !(self.has_new_wals
-            && row.is_majority(|name| row.has_same_wal(evidence, name) == Some(true)))
+            && last_known.is_majority(|name| last_known.has_same_wal(evidence, name) == Some(true)))
     }
 }
 
@@ -133,8 +133,8 @@ impl LastKnownState {
         Some(data.state == DataState::Present && data.mark.as_ref()? == known)
     }
 
-    fn is_majority(&self, counts: impl Fn(&MemberName) -> bool) -> bool {
+    fn is_majority(&self, predicate: impl Fn(&MemberName) -> bool) -> bool {
         let voters = || self.voters.voters();
-        voters().filter(|(name, _)| counts(name)).count() > voters().count() / 2
+        voters().filter(|(name, _)| predicate(name)).count() > voters().count() / 2
     }
 }

@@ -109,6 +109,7 @@ pub struct MetricsView {
     pub learner: Option<bool>,
     /// `etcd_server_leader_changes_seen_total`, since the process began.
     #[serde(default)]
+    #[deprecated(note = "RENAME leader_changes")]
     pub elections: Option<i64>,
     /// `etcd_server_quota_backend_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -133,6 +134,7 @@ pub struct Process {
     /// Whether the host sees connections queue at the client port without being accepted. This proves that the member
     /// serves no clients, whatever the network does. False if not observed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME is_not_accepting_connections")]
     pub takes_none: bool,
     /// Where `--force-new-cluster` is set for this process, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,8 +181,9 @@ impl DataState {
 pub struct DataDirReading {
     /// Whether the directory exists and has a WAL.
     pub state: DataState,
-    /// The WAL mark: the inode and birth time of `member/wal`. A different mark at the same path means that the
+    /// The identity of `member/wal`: its inode and birth time. A different one at the same path means that the
     /// directory was recreated, even if the member ID is unchanged. `None` if the host cannot tell.
+    #[deprecated(note = "RENAME wal_identity")]
     pub mark: Option<String>,
     /// The volumes of the data directory and of a separate WAL directory, even if the directories are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -191,6 +194,7 @@ pub struct DataDirReading {
     /// Every file system with a persistent ID on the host's devices, mounted or not. Read only if no data is found.
     /// `None` if the host cannot list them all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME attached_file_systems")]
     pub attached: Option<Vec<String>>,
     /// If the member's data is absent, the kind of permanent loss that this proves. The host does not report it:
     /// `source_trust` sets it by comparing `volumes` with the volumes that last held the data.
@@ -208,6 +212,7 @@ pub struct DataDirReading {
     /// True if only the volume's existence was checked, as for a pod, and false if its files were read. A volume whose
     /// files were not read counts as empty if it has replaced the member's original volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME is_only_volume_checked")]
     pub unopened: bool,
     /// The WALs that runs have moved aside in this directory.
     #[serde(rename = "aside", default, skip_serializing_if = "Vec::is_empty")]
@@ -215,21 +220,21 @@ pub struct DataDirReading {
 }
 
 impl DataDirReading {
-    /// A reading with only the state, the WAL mark and the volumes.
+    /// A reading with only the state, the WAL identity and the volumes.
     pub fn from_state(state: DataState, mark: Option<String>, volumes: Vec<Volume>) -> Self {
-        let (owner, attached, proves, holds, aside) = (None, None, None, None, Vec::new());
+        let (owner, attached, proven_permanence, revision_bounds, quarantined_wals) = (None, None, None, None, Vec::new());
         Self {
             state,
             mark,
             volumes,
             owner,
             attached,
-            proven_permanence: proves,
-            revision_bounds: holds,
+            proven_permanence,
+            revision_bounds,
             exit: None,
             free_bytes: None,
             unopened: false,
-            quarantined_wals: aside,
+            quarantined_wals,
         }
     }
 }
@@ -342,7 +347,7 @@ impl QuorumRead {
     pub fn cluster_identity(&self) -> ClusterIdentity {
         ClusterIdentity {
             cluster_id: self.cluster_id,
-            voters: self.voters().map(|(_, one)| one.id).collect(),
+            voters: self.voters().map(|(_, listed)| listed.id).collect(),
         }
     }
 }
@@ -365,15 +370,17 @@ pub struct EtcdEvidence {
     /// The certificates that the cluster depends on, as far as they could be read.
     pub certificates: Vec<CertificateValidity>,
     /// The result of the linearizable read, if it succeeded in this probe.
+    #[deprecated(note = "RENAME quorum_read")]
     pub voters: Option<QuorumRead>,
-    /// Why `voters` is missing although members report a leader, and what to fix.
+    /// Why `quorum_read` is missing although members report a leader, and what to fix.
     #[serde(rename = "unread", default)]
     pub read_error: Option<String>,
     /// Whether etcd rejected the read. This points to quorate's configuration, not to a fault of the members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[deprecated(note = "RENAME was_read_rejected")]
     pub refused: bool,
     /// If the members have split into several clusters with a leader each, the linearizable read of each cluster. The
-    /// probe then leaves `voters` empty, and `select_cluster` fills it from this list.
+    /// probe then leaves `quorum_read` empty, and `select_cluster` fills it from this list.
     #[serde(rename = "rivals", default)]
     pub split_reads: Vec<QuorumRead>,
     /// With `etcd.endpoints`, the members that this probe found and read, if they differ from the known ones.
@@ -395,12 +402,12 @@ pub struct EtcdEvidence {
 }
 
 impl EtcdEvidence {
-    /// Moves the read result of `cluster` from `split_reads` to `voters`, if it is there.
+    /// Moves the read result of `cluster` from `split_reads` to `quorum_read`, if it is there.
     #[must_use]
     pub fn select_cluster(mut self, cluster: Option<EtcdId>) -> Self {
-        let meant = self.split_reads.iter().position(|set| Some(set.cluster_id) == cluster);
-        if let Some(meant) = meant {
-            self.voters = Some(self.split_reads.remove(meant));
+        let index = self.split_reads.iter().position(|read| Some(read.cluster_id) == cluster);
+        if let Some(index) = index {
+            self.voters = Some(self.split_reads.remove(index));
         }
         self
     }
@@ -422,15 +429,18 @@ pub struct LastKnownState {
     /// The epoch that all fields belong to.
     pub epoch: Epoch,
     /// The result of the last trusted linearizable read. It proves that the cluster once had a quorum.
+    #[deprecated(note = "RENAME quorum_read")]
     pub voters: QuorumRead,
     /// When that result was recorded.
     pub at: Time,
     /// The start time and revision of this epoch's linearizable reads, oldest first. Older reads are thinned out.
     pub reads: Vec<(Time, i64)>,
     /// The highest revision that any voter has reported in this epoch.
+    #[deprecated(note = "RENAME highest_revision")]
     pub highest: i64,
     /// The revisions that learners have reported since the last linearizable read.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
+    #[deprecated(note = "RENAME learner_revisions")]
     pub learners: SmallMap<MemberName, i64>,
     /// The highest write rate observed.
     #[serde(rename = "busiest")]
@@ -439,7 +449,9 @@ pub struct LastKnownState {
     /// after the last linearizable read has shown that.
     #[serde(rename = "ended")]
     pub write_cutoff: Option<WriteCutoff>,
-    /// The identity of each member's WAL directory (`DataDirReading::mark`) when the member was last seen healthy.
+    /// The identity of each member's WAL directory (`DataDirReading::wal_identity`) when the member was last seen
+    /// healthy.
+    #[deprecated(note = "RENAME wal_identities")]
     pub marks: SmallMap<MemberName, String>,
     /// Each member's etcd version when it was last seen healthy, which is the version that wrote its data. Empty if an
     /// earlier version of quorate stored this state.
@@ -454,12 +466,14 @@ pub struct LastKnownState {
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Where each member had `--force-new-cluster` set when it was last seen healthy.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
+    #[deprecated(note = "RENAME force_flag_sources")]
     pub forces: SmallMap<MemberName, Option<String>>,
     /// The volumes that last held the data of members that were since removed or added again.
     #[serde(rename = "former", default, skip_serializing_if = "SmallMap::is_empty")]
     pub former_volumes: SmallMap<MemberName, Vec<Volume>>,
     /// The previous cluster ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[deprecated(note = "RENAME previous_cluster_id")]
     pub replaced: Option<EtcdId>,
     /// True if a run of this server built this cluster to replace the previous one. False if the cluster appeared at
     /// the same addresses in some other way.
@@ -477,6 +491,7 @@ pub struct LastKnownState {
     /// The voters that were not known to follow the leader at the last linearizable read. They may not have reached
     /// that read's revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[deprecated(note = "RENAME non_following_voters")]
     pub absent: Vec<EtcdId>,
     /// The voters whose disks were reverted to an older state. They were a majority, and were seen below the revision
     /// of the last linearizable read although their data directories had not been recreated.
@@ -487,12 +502,13 @@ pub struct LastKnownState {
     /// machine.
     #[serde(rename = "spelled", default, skip_serializing_if = "Vec::is_empty")]
     pub peer_url_mismatches: Vec<(EtcdId, String)>,
-    /// A hash of each member's probe configuration when `source_trust` was recorded. If it changes, the member's sources
-    /// must see it serving again before they are trusted.
+    /// A hash of each member's probe configuration when `source_trust` was recorded. If it changes, the member's
+    /// sources must see it serving again before they are trusted.
     #[serde(rename = "ways", default)]
     pub config_hashes: Arc<ProbeConfigHashes>,
     /// Clock changes that make the stored times unreliable.
     #[serde(default)]
+    #[deprecated(note = "RENAME observation_gaps")]
     pub timing: ObservationGaps,
 }
 
@@ -518,14 +534,14 @@ impl LastKnownState {
         attestations: &BTreeMap<MemberName, Attestation>,
         now: Time,
     ) -> bool {
-        let is_gone = |(name, listed): (&MemberName, &ListedMember)| {
+        let is_attested = |(name, listed): (&MemberName, &ListedMember)| {
             let attestation =
                 attestations.get(name).filter(|attestation| attestation.is_valid_at(now));
             attestation.is_some_and(|attestation| {
                 attestation.applies_to(Some(listed.id), Some(self.epoch))
             })
         };
-        self.voters.voters().next().is_some() && self.voters.voters().all(is_gone)
+        self.voters.voters().next().is_some() && self.voters.voters().all(is_attested)
     }
 }
 
@@ -533,8 +549,10 @@ impl LastKnownState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetainedReadings {
     /// The voters that are not known to follow the leader.
+    #[deprecated(note = "RENAME non_following_voters")]
     pub absent: Vec<EtcdId>,
-    /// Each serving voter's WAL mark.
+    /// Each serving voter's WAL identity.
+    #[deprecated(note = "RENAME wal_identities")]
     pub marks: SmallMap<MemberName, String>,
     /// Each serving voter's etcd version.
     pub versions: SmallMap<MemberName, String>,
@@ -543,6 +561,7 @@ pub struct RetainedReadings {
     /// Each serving voter's connected clients.
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Where each serving voter has `--force-new-cluster` set.
+    #[deprecated(note = "RENAME force_flag_sources")]
     pub forces: SmallMap<MemberName, Option<String>>,
 }
 
@@ -583,8 +602,8 @@ impl Attestation {
 
     /// Whether the attestation applies to this member ID and epoch. A value that is unknown on either side matches.
     pub fn applies_to(&self, id: Option<EtcdId>, epoch: Option<Epoch>) -> bool {
-        self.id.zip(id).is_none_or(|(then, now)| then == now)
-            && self.epoch.zip(epoch).is_none_or(|(then, now)| then == now)
+        self.id.zip(id).is_none_or(|(attested, current)| attested == current)
+            && self.epoch.zip(epoch).is_none_or(|(attested, current)| attested == current)
     }
 }
 

@@ -15,18 +15,21 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReport {
     /// Whether its process is running. `None` if unknown.
+    #[deprecated(note = "RENAME is_running")]
     pub runs: Option<bool>,
     /// Whether its directory was seen to hold no data.
     #[serde(default)]
+    #[deprecated(note = "RENAME has_no_data")]
     pub is_blank: bool,
     /// Why its process hangs, if it does.
     #[serde(rename = "hangs")]
     pub hang_cause: Option<String>,
     /// The slowest of a few small writes to its WAL disk, in milliseconds.
     pub write_ms: Option<u64>,
-    /// Its peer certificate. `whose` is the file path.
+    /// Its peer certificate. `owner` is the file path.
     pub certificate: Option<CertificateValidity>,
     /// The CA certificate that it trusts for peers, if it trusts exactly one.
+    #[deprecated(note = "RENAME peer_ca")]
     pub authority: Option<CertificateValidity>,
     /// The peer URLs that it uses for the other members, if it reports them.
     pub peers: BTreeMap<MemberName, String>,

@@ -27,6 +27,7 @@ pub struct Observation {
     /// The readings, with untrusted ones changed to unknown.
     pub evidence: EtcdEvidence,
     /// The readings of serving voters that are to be stored.
+    #[deprecated(note = "RENAME retained_readings")]
     pub remembered: RetainedReadings,
     /// The verdict and the members' states.
     pub judgement: Judgement,
@@ -52,6 +53,7 @@ pub struct VerdictContext<'a> {
     pub doubts: &'a [HistoryDoubt],
     /// The ID of a cluster that quorate itself created, which is trusted at any revision. It comes from the run in
     /// progress, or else from the last rebuild if no probe has read that cluster yet.
+    #[deprecated(note = "RENAME rebuilt_cluster_id")]
     pub built: Option<EtcdId>,
 }
 
@@ -60,8 +62,8 @@ impl Observation {
     pub fn leaderless_voters(&self) -> Vec<&MemberName> {
         let reports = self.judgement.voters.iter().filter_map(|name| {
             let status = self.evidence.members.get(name)?.client.value()?;
-            let is_own = self.judgement.members.get(name)?.id == Some(status.member_id);
-            is_own.then_some((name, status.leader))
+            let has_expected_id = self.judgement.members.get(name)?.id == Some(status.member_id);
+            has_expected_id.then_some((name, status.leader))
         });
         let leaderless = reports.map(|(name, leader)| leader.is_none().then_some(name));
         leaderless
@@ -74,40 +76,40 @@ impl Observation {
     pub fn from_evidence(
         evidence: EtcdEvidence,
         quiesced: &QuiescedMembers,
-        known: VerdictContext<'_>,
+        context: VerdictContext<'_>,
         now: Time,
     ) -> Self {
-        let VerdictContext { last_known, attested, built, .. } = known;
-        let ours = built.or_else(|| last_known.map(|row| row.voters.cluster_id));
-        let evidence = evidence.select_cluster(ours);
+        let VerdictContext { last_known, attested, built, .. } = context;
+        let expected_cluster_id = built.or_else(|| last_known.map(|stored| stored.voters.cluster_id));
+        let evidence = evidence.select_cluster(expected_cluster_id);
         let trusted =
             source_trust::discard_untrusted_readings(evidence.clone(), last_known, attested);
-        let mut judgement = verdict::judge(&trusted, known, quiesced, now);
-        total_loss::refine_forming_verdict(&mut judgement, &trusted, known);
+        let mut judgement = verdict::judge(&trusted, context, quiesced, now);
+        total_loss::refine_forming_verdict(&mut judgement, &trusted, context);
         // These strings are kept for every cluster, so release their spare capacity.
         judgement.reason.shrink_to_fit();
         judgement.members.values_mut().for_each(|member| member.why.shrink_to_fit());
         let mut remembered = judgement.readings_to_retain(&evidence, quiesced);
-        // `marks` identifies each member's WAL directory. Store a changed directory only if the member is in sync with
-        // the leader. Otherwise later probes would take a recreated directory for the member's old data.
-        remembered.marks.retain(|name, mark| {
-            last_known.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
+        // Store the identity of a changed WAL directory only if the member is in sync with the leader. Otherwise later
+        // probes would take a recreated directory for the member's old data.
+        remembered.marks.retain(|name, wal_identity| {
+            last_known.and_then(|stored| stored.marks.get(name)).is_none_or(|known| known == wal_identity)
                 || verdict::is_in_sync_with_leader(&evidence, name, judgement.leader.as_ref())
         });
-        let aside = last_known.map_or_default(|row| members_with_quarantined_wal(&evidence, row));
+        let quarantined = last_known.map_or_default(|stored| members_with_quarantined_wal(&evidence, stored));
         let (survivor, loss) = (None, None);
-        let mut seen =
-            Self { evidence: trusted, remembered, judgement, survivor, loss, quarantined: aside };
-        seen.update_survivor_and_loss(known);
-        seen
+        let mut observation =
+            Self { evidence: trusted, remembered, judgement, survivor, loss, quarantined };
+        observation.update_survivor_and_loss(context);
+        observation
     }
 
-    /// Recomputes `survivor` and `loss` from `known`.
-    pub fn update_survivor_and_loss(&mut self, known: VerdictContext<'_>) {
+    /// Recomputes `survivor` and `loss` from `context`.
+    pub fn update_survivor_and_loss(&mut self, context: VerdictContext<'_>) {
         let best = best_survivor(&self.judgement);
         self.loss = best.as_ref().and_then(|(name, revision)| {
             let read = BTreeMap::from([(name.clone(), None)]);
-            known.expected_loss(&SurvivingData { revision: *revision, read })
+            context.expected_loss(&SurvivingData { revision: *revision, read })
         });
         self.survivor = best.map(|(name, _)| name.to_string());
     }
@@ -122,13 +124,13 @@ impl VerdictContext<'_> {
 
 fn members_with_quarantined_wal(
     evidence: &EtcdEvidence,
-    row: &LastKnownState,
+    stored: &LastKnownState,
 ) -> Vec<(MemberName, RunId)> {
     let found = evidence.members.iter().filter_map(|(name, readings)| {
-        let (id, mark) = (row.voters.members.get(name)?.id, row.marks.get(name)?);
-        let mut logs = readings.data.value()?.quarantined_wals.iter();
-        let log = logs.find(|log| log.mark == *mark && log.owner.is_none_or(|it| it == id))?;
-        Some((name.clone(), log.run))
+        let (id, wal_identity) = (stored.voters.members.get(name)?.id, stored.marks.get(name)?);
+        let mut wals = readings.data.value()?.quarantined_wals.iter();
+        let wal = wals.find(|wal| wal.mark == *wal_identity && wal.owner.is_none_or(|it| it == id))?;
+        Some((name.clone(), wal.run))
     });
     found.collect()
 }
@@ -137,9 +139,9 @@ fn best_survivor(judgement: &Judgement) -> Option<(MemberName, i64)> {
     if !matches!(judgement.quorum, Quorum::Lost { .. }) {
         return None;
     }
-    let known = judgement.members.iter().filter(|(_, state)| state.voter && !state.gone);
-    let known = known.filter_map(|(name, state)| Some((name.clone(), state.revision?)));
-    known.max_by_key(|(_, revision)| *revision)
+    let candidates = judgement.members.iter().filter(|(_, state)| state.voter && !state.gone);
+    let candidates = candidates.filter_map(|(name, state)| Some((name.clone(), state.revision?)));
+    candidates.max_by_key(|(_, revision)| *revision)
 }
 
 #[cfg(test)]

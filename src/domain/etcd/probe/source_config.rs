@@ -18,13 +18,13 @@ const PROMETHEUS_BITS: u64 = 0xffff << 48;
 
 /// Hashes each member's probe configuration.
 pub fn probe_config_hashes(cluster: &Cluster) -> ProbeConfigHashes {
-    let hash = |one: &Member| {
-        let [host, metrics, prometheus] = source_settings(cluster, one);
+    let hash = |member: &Member| {
+        let [host, metrics, prometheus] = source_settings(cluster, member);
         (digest(&host) & HOST_BITS)
             | (digest(&metrics) & METRICS_BITS)
             | (digest(&format!("{metrics} {prometheus}")) & PROMETHEUS_BITS)
     };
-    cluster.etcd.members.iter().map(|one| (one.name.clone(), hash(one))).collect()
+    cluster.etcd.members.iter().map(|member| (member.name.clone(), hash(member))).collect()
 }
 
 /// Whether two hashes of a member cover the same host, directories and service.
@@ -37,18 +37,18 @@ fn is_same_part(one: Option<&u64>, other: Option<&u64>, bits: u64) -> bool {
 }
 
 /// The settings of a member's host, metrics listener and Prometheus target. Stored hashes depend on this wording.
-fn source_settings(cluster: &Cluster, one: &Member) -> [String; 3] {
+fn source_settings(cluster: &Cluster, member: &Member) -> [String; 3] {
     // A changed transport may lead to another machine under the same host name.
-    let host = cluster.hosts.get(&one.host).map(|host| &host.transport);
+    let host = cluster.hosts.get(&member.host).map(|host| &host.transport);
     let host = host.filter(|transport| **transport != Transport::Local);
-    let places = (&one.host, host, &one.data_dir, &one.wal_dir);
+    let host_and_dirs = (&member.host, host, &member.data_dir, &member.wal_dir);
     let endpoint = cluster.prometheus.as_ref();
     let selector = endpoint.and_then(|endpoint| endpoint.selector.as_ref());
-    let series = selector.map(ToString::to_string).into_iter().chain(one.instance.clone());
+    let series = selector.map(ToString::to_string).into_iter().chain(member.instance.clone());
     let url = format!("{:?}", endpoint.map(|endpoint| &endpoint.url));
     [
-        format!("{places:?} {:?}", one.service.probe_identity()),
-        format!("{:?}", one.metrics),
+        format!("{host_and_dirs:?} {:?}", member.service.probe_identity()),
+        format!("{:?}", member.metrics),
         series.fold(url, |text, part| format!("{text} {part}")),
     ]
 }
@@ -77,16 +77,16 @@ impl LastKnownState {
         let mut retained = crate::base::small::SmallMap::new();
         for (name, hash) in hashes {
             let mut trust = MemberSourceTrust::default();
-            for from in [earlier, &*self] {
-                let Some(had) = from.source_trust.get(name).cloned() else { continue };
-                let is_same = |bits| is_same_part(from.config_hashes.get(name), Some(hash), bits);
+            for state in [earlier, &*self] {
+                let Some(previous) = state.source_trust.get(name).cloned() else { continue };
+                let is_same = |bits| is_same_part(state.config_hashes.get(name), Some(hash), bits);
                 if is_same(HOST_BITS) {
-                    trust.process = had.process.or(trust.process);
-                    trust.data = had.data.or(trust.data);
-                    trust.machine = had.machine.or(trust.machine);
+                    trust.process = previous.process.or(trust.process);
+                    trust.data = previous.data.or(trust.data);
+                    trust.machine = previous.machine.or(trust.machine);
                 }
-                trust.metrics = had.metrics.filter(|_| is_same(METRICS_BITS)).or(trust.metrics);
-                trust.up = had.up.filter(|_| is_same(PROMETHEUS_BITS)).or(trust.up);
+                trust.metrics = previous.metrics.filter(|_| is_same(METRICS_BITS)).or(trust.metrics);
+                trust.up = previous.up.filter(|_| is_same(PROMETHEUS_BITS)).or(trust.up);
             }
             if trust != MemberSourceTrust::default() {
                 retained.insert(name.clone(), trust);
@@ -95,9 +95,9 @@ impl LastKnownState {
         self.source_trust = retained;
         self.former_volumes
             .retain(|name, _| is_same_host(self.config_hashes.get(name), hashes.get(name)));
-        for (name, had) in &earlier.former_volumes {
+        for (name, previous) in &earlier.former_volumes {
             if is_same_host(earlier.config_hashes.get(name), hashes.get(name)) {
-                self.former_volumes.get_or_insert_with(name.clone(), || had.clone());
+                self.former_volumes.get_or_insert_with(name.clone(), || previous.clone());
             }
         }
     }

@@ -18,7 +18,8 @@ pub struct QuarantinedWal {
     pub run: RunId,
     /// The member ID recorded in the WAL, if readable.
     pub owner: Option<EtcdId>,
-    /// The WAL directory's inode and birth time, as in `DataDirReading::mark`. A move does not change them.
+    /// The WAL directory's inode and birth time, as in `DataDirReading::wal_identity`. A move does not change them.
+    #[deprecated(note = "RENAME wal_identity")]
     pub mark: String,
 }
 
@@ -43,10 +44,10 @@ pub struct Volume {
 
 impl Volume {
     /// The volume that a pod's claim is bound to.
-    pub fn of_claim(claim: &str, bound: &str) -> Self {
+    pub fn of_claim(claim: &str, volume_id: &str) -> Self {
         Self {
             mount: format!("claim {claim}"),
-            file_system: FileSystemId::Lasting(bound.to_owned()),
+            file_system: FileSystemId::Lasting(volume_id.to_owned()),
         }
     }
 
@@ -104,8 +105,8 @@ impl<T> SourceTrust<T> {
 
     /// Returns `self` as the successor of `earlier`. If both are the same variant, `since` keeps its earlier value.
     fn superseding(mut self, earlier: Option<Self>) -> Self {
-        let is_earned = |standing: &Self| matches!(standing, Self::Earned { .. });
-        if let Some(mut earlier) = earlier.filter(|one| is_earned(one) == is_earned(&self)) {
+        let is_earned = |trust: &Self| matches!(trust, Self::Earned { .. });
+        if let Some(mut earlier) = earlier.filter(|trust| is_earned(trust) == is_earned(&self)) {
             *self.since_mut() = *earlier.since_mut();
         }
         self

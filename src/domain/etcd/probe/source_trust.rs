@@ -50,10 +50,10 @@ impl MemberSourceTrust {
             None => contradicted_source(format!("{host} reports no process for {name}"), at),
             Some(process) => match foreign_process_reason(process, name, listed, members) {
                 None => trusted_source(process.pid, at),
-                Some(other) => {
+                Some(reason) => {
                     let pid = process.pid;
                     contradicted_source(
-                        format!("{host} reports process {pid} for {name}, but it {other}"),
+                        format!("{host} reports process {pid} for {name}, but it {reason}"),
                         at,
                     )
                 }
@@ -84,8 +84,8 @@ impl MemberSourceTrust {
             let text = || format!("Prometheus cannot scrape {name}");
             if *up { trusted_source((), at) } else { contradicted_source(text(), at) }
         });
-        let shows = matches!(process, Some(SourceTrust::Earned { .. }));
-        let machine = evidence.hosts.get(host).filter(|_| shows).and_then(|host| host.machine);
+        let is_process_seen = matches!(process, Some(SourceTrust::Earned { .. }));
+        let machine = evidence.hosts.get(host).filter(|_| is_process_seen).and_then(|host| host.machine);
         Some(Self { process, data, metrics, up, machine })
     }
 
@@ -114,13 +114,13 @@ fn foreign_process_reason(
     listed: &ListedMember,
     members: &EvidenceByMember,
 ) -> Option<String> {
-    if let Some(called) = name_argument(process).filter(|_| !listed.name.is_empty()) {
-        return (called != listed.name).then(|| format!("belongs to {called}"));
+    if let Some(etcd_name) = name_argument(process).filter(|_| !listed.name.is_empty()) {
+        return (etcd_name != listed.name).then(|| format!("belongs to {etcd_name}"));
     }
     let is_same = |other: &MemberEvidence| {
         let other = other.process.value().and_then(Option::as_ref);
-        let start = |process: &Process| (process.pid, process.started_at);
-        process.started_at.is_some() && other.map(start) == Some(start(process))
+        let pid_and_start_time = |process: &Process| (process.pid, process.started_at);
+        process.started_at.is_some() && other.map(pid_and_start_time) == Some(pid_and_start_time(process))
     };
     let mut others = members.iter().filter(|(other, _)| *other != name);
     others
@@ -145,8 +145,8 @@ fn name_argument(process: &Process) -> Option<&str> {
 /// Changes untrusted readings to unknown: negative reports from sources that did not see the member serving, and
 /// readings of another member.
 ///
-/// Also sets `DataDirReading::proven_permanence`, and discards a linearizable read from pods whose volumes are unknown. `attestations`
-/// holds the operators' attestations, which can make a replacement machine trusted.
+/// Also sets `DataDirReading::proven_permanence`, and discards a linearizable read from pods whose volumes are unknown.
+/// `attestations` holds the operators' attestations, which can make a replacement machine trusted.
 #[must_use]
 pub fn discard_untrusted_readings(
     mut evidence: EtcdEvidence,
@@ -155,58 +155,58 @@ pub fn discard_untrusted_readings(
 ) -> EtcdEvidence {
     let unconfirmed =
         last_known.and_then(|stored| unconfirmed_volumes_reason(&evidence, stored, attestations));
-    let then = last_known.map(|stored| &stored.voters.members);
-    let now = evidence.voters.as_ref().map(|set| &set.members);
-    let listed = |name: &MemberName| [now, then].map(|set| set.and_then(|set| set.get(name)));
-    let crossed = members_with_foreign_process(&evidence.members, |name| {
+    let stored_list = last_known.map(|stored| &stored.voters.members);
+    let current_list = evidence.voters.as_ref().map(|read| &read.members);
+    let listed = |name: &MemberName| [current_list, stored_list].map(|list| list.and_then(|list| list.get(name)));
+    let foreign_processes = members_with_foreign_process(&evidence.members, |name| {
         listed(name).into_iter().flatten().next()
     });
     for (name, readings) in &mut evidence.members {
-        let [now, then] = listed(name);
+        let [listed_now, listed_before] = listed(name);
         // Trust gained for a removed member does not carry over to its replacement.
-        let is_same = now.is_none_or(|now| then.is_some_and(|then| then.id == now.id));
-        let known = last_known.filter(|_| is_same).and_then(|stored| stored.source_trust.get(name));
-        let known = known.cloned().unwrap_or_default();
-        let (id, host) = (now.or(then).map(|listed| listed.id), readings.host.clone());
+        let has_same_id = listed_now.is_none_or(|now| listed_before.is_some_and(|before| before.id == now.id));
+        let trust = last_known.filter(|_| has_same_id).and_then(|stored| stored.source_trust.get(name));
+        let trust = trust.cloned().unwrap_or_default();
+        let (id, host) = (listed_now.or(listed_before).map(|listed| listed.id), readings.host.clone());
         let machine = evidence.hosts.get(&host).and_then(|host| host.machine);
         let attestation =
             attestations.get(name).filter(|attestation| attestation.is_valid_at(evidence.at));
-        let is_believed = machine.is_some()
+        let is_attested_new_machine = machine.is_some()
             && machine == attestation.and_then(|attestation| attestation.new_machine);
-        if let Some(then) = known.machine.filter(|then| machine != Some(*then) && !is_believed) {
-            discard_other_machine_readings(readings, machine, then);
+        if let Some(old_machine) = trust.machine.filter(|old| machine != Some(*old) && !is_attested_new_machine) {
+            discard_other_machine_readings(readings, machine, old_machine);
         }
         if readings.process.value() == Some(&None) {
             let report = format!("{host} reports no process for it");
-            discard_unless_trusted(&mut readings.process, known.process.as_ref(), &report);
+            discard_unless_trusted(&mut readings.process, trust.process.as_ref(), &report);
         }
-        if let Some(report) = crossed.get(name) {
+        if let Some(report) = foreign_processes.get(name) {
             mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
         }
         if readings.up.value() == Some(&false) {
             discard_unless_trusted(
                 &mut readings.up,
-                known.up.as_ref(),
+                trust.up.as_ref(),
                 "Prometheus cannot scrape it",
             );
         }
-        let answering = readings.metrics.value().and_then(|metrics| metrics.member_id);
-        if answering.is_some() && id.is_some() && answering != id {
+        let metrics_member_id = readings.metrics.value().and_then(|metrics| metrics.member_id);
+        if metrics_member_id.is_some() && id.is_some() && metrics_member_id != id {
             let report = "another member responds at its metrics URL";
-            discard_unless_trusted(&mut readings.metrics, known.metrics.as_ref(), report);
+            discard_unless_trusted(&mut readings.metrics, trust.metrics.as_ref(), report);
         }
-        mark_replacement_volume_empty(readings, known.data.as_ref());
-        let runs =
+        mark_replacement_volume_empty(readings, trust.data.as_ref());
+        let is_running =
             readings.client.value().is_some() || matches!(readings.process.value(), Some(Some(_)));
-        if !runs {
-            discard_misplaced_data(&mut readings.data, known.data.as_ref(), id, &host);
+        if !is_running {
+            discard_misplaced_data(&mut readings.data, trust.data.as_ref(), id, &host);
         }
-        let known_volume = last_known
+        let former_volumes = last_known
             .and_then(|stored| stored.former_volumes.get(name))
-            .filter(|_| !known.is_data_source_trusted());
+            .filter(|_| !trust.is_data_source_trusted());
         if readings.client.value().is_none()
-            && let Some(report) = known_volume.and_then(|known_volume| {
-                readings.data.value()?.volume_mismatch_reason(known_volume)
+            && let Some(report) = former_volumes.and_then(|former_volumes| {
+                readings.data.value()?.volume_mismatch_reason(former_volumes)
             })
         {
             mark_unknown(
@@ -215,7 +215,7 @@ pub fn discard_untrusted_readings(
                 format!("{report} on {host}"),
             );
         }
-        apply_data_trust(&mut readings.data, known.data.as_ref(), &host);
+        apply_data_trust(&mut readings.data, trust.data.as_ref(), &host);
     }
     if let Some(report) = unconfirmed {
         (evidence.voters, evidence.read_error) = (None, Some(report));
@@ -232,14 +232,14 @@ fn unconfirmed_volumes_reason(
     stored: &LastKnownState,
     attestations: &BTreeMap<MemberName, Attestation>,
 ) -> Option<String> {
-    let set = evidence.voters.as_ref()?;
+    let read = evidence.voters.as_ref()?;
     let is_pod = |name: &MemberName| {
-        let data = stored.source_trust.get(name).and_then(|known| known.data.as_ref());
+        let data = stored.source_trust.get(name).and_then(|trust| trust.data.as_ref());
         matches!(data, Some(SourceTrust::Earned { reading, .. }) if reading.iter().any(Volume::is_claim))
     };
     let is_unread =
         |name: &MemberName| evidence.members.get(name).is_some_and(|it| it.data.value().is_none());
-    let unconfirmed = set.voters().filter(|(name, now)| {
+    let unconfirmed = read.voters().filter(|(name, now)| {
         stored.voters.members.get(*name).is_some_and(|then| then.id == now.id)
             && is_pod(name)
             && stored.marks.contains_key(*name)
@@ -251,7 +251,7 @@ fn unconfirmed_volumes_reason(
     let unconfirmed: Vec<&MemberName> = unconfirmed.map(|(name, _)| name).collect();
     // A read that is known to be of another history is left to the verdict, which gives a clearer reason.
     let is_undecided = unconfirmed.len()
-        > set.voters().count().max(stored.voters.voters().count()) / 2
+        > read.voters().count().max(stored.voters.voters().count()) / 2
         && !matches!(Lineage::classify(evidence, stored, &[]), Lineage::Broken(_));
     is_undecided.then(|| {
         format!(
@@ -264,12 +264,12 @@ fn unconfirmed_volumes_reason(
 
 /// Discards the "no process" and "no data" reports of a different machine under the host's name. They say nothing about
 /// the machine that the member ran on.
-fn discard_other_machine_readings(readings: &mut MemberEvidence, now: Option<Uuid>, then: Uuid) {
-    let now = now.map_or("unknown".into(), |now| now.as_simple().to_string());
+fn discard_other_machine_readings(readings: &mut MemberEvidence, machine: Option<Uuid>, old_machine: Uuid) {
+    let machine = machine.map_or("unknown".into(), |machine| machine.as_simple().to_string());
     let report = format!(
-        "{} (machine ID {now}) may not be the machine that the member ran on ({})",
+        "{} (machine ID {machine}) may not be the machine that the member ran on ({})",
         readings.host,
-        then.as_simple()
+        old_machine.as_simple()
     );
     if readings.process.value() == Some(&None) {
         mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
@@ -285,20 +285,20 @@ fn members_with_foreign_process<'l>(
     members: &EvidenceByMember,
     listed: impl Fn(&MemberName) -> Option<&'l ListedMember>,
 ) -> BTreeMap<MemberName, String> {
-    let crossed = members.iter().filter_map(|(name, readings)| {
+    let foreign = members.iter().filter_map(|(name, readings)| {
         let process = readings.process.value()?.as_ref()?;
-        let other = foreign_process_reason(process, name, listed(name)?, members)?;
+        let reason = foreign_process_reason(process, name, listed(name)?, members)?;
         let (host, pid) = (&readings.host, process.pid);
-        Some((name.clone(), format!("{host} reports process {pid}, but it {other}")))
+        Some((name.clone(), format!("{host} reports process {pid}, but it {reason}")))
     });
-    crossed.collect()
+    foreign.collect()
 }
 
 /// Discards the reading of a stopped member's data if that data is not its own. Starting the member would create a
 /// voter without its raft state, or two members with one ID.
 fn discard_misplaced_data(
     reading: &mut Reading<DataDirReading>,
-    known: Option<&SourceTrust<Vec<Volume>>>,
+    trust: Option<&SourceTrust<Vec<Volume>>>,
     id: Option<EtcdId>,
     host: &HostName,
 ) {
@@ -309,8 +309,8 @@ fn discard_misplaced_data(
         let report = format!("another member's data ({owner}) is in its data directory on {host}");
         mark_unknown(reading, UnknownReadingCause::Unearned, report);
         reading.is_foreign_data = true;
-    } else if let Some(SourceTrust::Earned { reading: last_reading, .. }) = known
-        && let Some(report) = data.volume_mismatch_reason(last_reading)
+    } else if let Some(SourceTrust::Earned { reading: known_volumes, .. }) = trust
+        && let Some(report) = data.volume_mismatch_reason(known_volumes)
     {
         mark_unknown(reading, UnknownReadingCause::Unmounted, format!("{report} on {host}"));
     }
@@ -320,10 +320,10 @@ fn discard_misplaced_data(
 /// has none of the member's raft state.
 fn mark_replacement_volume_empty(
     readings: &mut MemberEvidence,
-    known: Option<&SourceTrust<Vec<Volume>>>,
+    trust: Option<&SourceTrust<Vec<Volume>>>,
 ) {
     let (ReadingValue::Known(data), Some(SourceTrust::Earned { reading, .. })) =
-        (&mut readings.data.answer, known)
+        (&mut readings.data.answer, trust)
     else {
         return;
     };
@@ -335,28 +335,30 @@ fn mark_replacement_volume_empty(
     }
 }
 
+/// Records which permanent loss missing data would prove. If data is missing and that proves nothing, changes the
+/// reading to unknown.
 fn apply_data_trust(
     reading: &mut Reading<DataDirReading>,
-    known: Option<&SourceTrust<Vec<Volume>>>,
+    trust: Option<&SourceTrust<Vec<Volume>>>,
     host: &HostName,
 ) {
     let Some(data) = reading.value() else { return };
-    let is_there = data.state == DataState::Present;
-    let outcome = match known {
-        Some(SourceTrust::Earned { reading: last_reading, .. }) => {
-            data.permanence_if_missing(last_reading)
+    let is_present = data.state == DataState::Present;
+    let outcome = match trust {
+        Some(SourceTrust::Earned { reading: known_volumes, .. }) => {
+            data.permanence_if_missing(known_volumes)
         }
         Some(SourceTrust::Wrong { .. }) | None => {
-            if !is_there {
+            if !is_present {
                 let report = format!("its data directory on {host} is {}", data.state.label());
-                discard_unless_trusted(reading, known, &report);
+                discard_unless_trusted(reading, trust, &report);
             }
             return;
         }
     };
     match outcome {
-        Ok(proves) => set_proven_permanence(reading, proves),
-        Err(_) if is_there => {}
+        Ok(permanence) => set_proven_permanence(reading, permanence),
+        Err(_) if is_present => {}
         Err(why) => {
             mark_unknown(reading, UnknownReadingCause::Unmounted, format!("{why} on {host}"));
         }
@@ -382,20 +384,20 @@ fn mark_unknown<T>(reading: &mut Reading<T>, cause: UnknownReadingCause, mut det
     reading.answer = ReadingValue::Unknown { cause, detail: detail.into() };
 }
 
-fn set_proven_permanence(reading: &mut Reading<DataDirReading>, proves: Permanence) {
+fn set_proven_permanence(reading: &mut Reading<DataDirReading>, permanence: Permanence) {
     if let ReadingValue::Known(data) = &mut reading.answer {
-        data.proven_permanence = Some(proves);
+        data.proven_permanence = Some(permanence);
     }
 }
 
 impl DataDirReading {
     /// The kind of permanent loss that is proven if the data is missing, judged by comparing the current volumes with
-    /// those that held the data (`lay`). An `Err` explains why the data may only be unmounted or hidden by another
-    /// mount.
-    fn permanence_if_missing(&self, known_volume: &[Volume]) -> Result<Permanence, String> {
+    /// those that held the data (`known_volumes`). An `Err` explains why the data may only be unmounted or hidden by
+    /// another mount.
+    fn permanence_if_missing(&self, known_volumes: &[Volume]) -> Result<Permanence, String> {
         let missing: Vec<&Volume> =
-            known_volume.iter().filter(|volume| !self.volumes.contains(volume)).collect();
-        if missing.is_empty() && self.volumes.iter().all(|volume| known_volume.contains(volume)) {
+            known_volumes.iter().filter(|volume| !self.volumes.contains(volume)).collect();
+        if missing.is_empty() && self.volumes.iter().all(|volume| known_volumes.contains(volume)) {
             return Ok(Permanence::DataGone);
         }
         let Some(first) = missing.first() else {
@@ -404,9 +406,9 @@ impl DataDirReading {
         if missing.iter().all(|volume| self.has_replaced_volume(volume)) {
             return Ok(Permanence::DiskGone);
         }
-        let is_taken = self.volumes.iter().any(|volume| volume.mount == first.mount);
+        let is_mount_point_in_use = self.volumes.iter().any(|volume| volume.mount == first.mount);
         let mount = &first.mount;
-        Err(if is_taken {
+        Err(if is_mount_point_in_use {
             format!("the file system that held its data may not be the one mounted at {mount}")
         } else {
             format!("the file system that held its data is not mounted at {mount}")
@@ -414,35 +416,35 @@ impl DataDirReading {
     }
 
     /// Explains why the directory is not on the volumes that held the data, if those may still be mounted later.
-    fn volume_mismatch_reason(&self, known_volume: &[Volume]) -> Option<String> {
-        if self.may_be_on_volumes(known_volume) {
+    fn volume_mismatch_reason(&self, known_volumes: &[Volume]) -> Option<String> {
+        if self.may_be_on_volumes(known_volumes) {
             None
         } else {
-            self.permanence_if_missing(known_volume).err()
+            self.permanence_if_missing(known_volumes).err()
         }
     }
 
     /// Whether the directory may be on the same volumes as before. A file system without a persistent ID is matched by
     /// mount point alone, since its ID changes at boot.
-    fn may_be_on_volumes(&self, known_volume: &[Volume]) -> bool {
+    fn may_be_on_volumes(&self, known_volumes: &[Volume]) -> bool {
         let is_same = |one: &Volume, other: &Volume| {
-            let names = (&one.file_system, &other.file_system);
-            let tells = matches!(names, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
-            one.mount == other.mount && (!tells || names.0 == names.1)
+            let ids = (&one.file_system, &other.file_system);
+            let are_ids_persistent = matches!(ids, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
+            one.mount == other.mount && (!are_ids_persistent || ids.0 == ids.1)
         };
         let all_in = |some: &[Volume], others: &[Volume]| {
             some.iter().all(|one| others.iter().any(|other| is_same(one, other)))
         };
-        all_in(known_volume, &self.volumes) && all_in(&self.volumes, known_volume)
+        all_in(known_volumes, &self.volumes) && all_in(&self.volumes, known_volumes)
     }
 
     /// Whether another file system is mounted in place of `volume`, and the old one is on none of the host's devices.
     fn has_replaced_volume(&self, volume: &Volume) -> bool {
         let FileSystemId::Lasting(old) = &volume.file_system else { return false };
-        let in_place = self.volumes.iter().find(|one| one.mount == volume.mount);
-        let is_other =
-            in_place.is_some_and(|one| matches!(one.file_system, FileSystemId::Lasting(_)));
-        is_other && self.attached.as_ref().is_some_and(|all| !all.contains(old))
+        let in_place = self.volumes.iter().find(|current| current.mount == volume.mount);
+        let has_persistent_id =
+            in_place.is_some_and(|current| matches!(current.file_system, FileSystemId::Lasting(_)));
+        has_persistent_id && self.attached.as_ref().is_some_and(|attached| !attached.contains(old))
     }
 }
 
@@ -465,9 +467,9 @@ impl LastKnownState {
         name: &MemberName,
         listed: Option<&ListedMember>,
     ) -> bool {
-        let known = self.source_trust.get(name).and_then(|known| known.process.as_ref());
+        let trust = self.source_trust.get(name).and_then(|trust| trust.process.as_ref());
         let id = self.voters.members.get(name).map(|listed| listed.id);
-        id == listed.map(|listed| listed.id) && matches!(known, Some(SourceTrust::Earned { .. }))
+        id == listed.map(|listed| listed.id) && matches!(trust, Some(SourceTrust::Earned { .. }))
     }
 
     /// The current and the previous machine ID, if the member's host is no longer the machine that it served on.
@@ -476,10 +478,10 @@ impl LastKnownState {
         name: &MemberName,
         evidence: &EtcdEvidence,
     ) -> Option<(Uuid, Uuid)> {
-        let then = self.source_trust.get(name)?.machine?;
+        let previous = self.source_trust.get(name)?.machine?;
         let host = &evidence.members.get(name)?.host;
-        let now = evidence.hosts.get(host)?.machine.filter(|now| *now != then)?;
-        Some((now, then))
+        let current = evidence.hosts.get(host)?.machine.filter(|current| *current != previous)?;
+        Some((current, previous))
     }
 
     /// The sources that reported a member as absent when it was last seen serving.
@@ -490,18 +492,18 @@ impl LastKnownState {
                 Some(SourceTrust::Earned { .. }) | None => None,
             }
         }
-        let all = self.source_trust.iter().flat_map(|(member, known)| {
-            let up = contradicting_report(known.up.as_ref())
+        let all = self.source_trust.iter().flat_map(|(member, trust)| {
+            let up = contradicting_report(trust.up.as_ref())
                 .filter(|(_, since)| self.at.since(*since) >= SCRAPE_LAG_TOLERANCE);
             let all = [
-                (SourceKind::Host, contradicting_report(known.process.as_ref())),
-                (SourceKind::Host, contradicting_report(known.data.as_ref())),
-                (SourceKind::Network, contradicting_report(known.metrics.as_ref())),
+                (SourceKind::Host, contradicting_report(trust.process.as_ref())),
+                (SourceKind::Host, contradicting_report(trust.data.as_ref())),
+                (SourceKind::Network, contradicting_report(trust.metrics.as_ref())),
                 (SourceKind::Prometheus, up),
             ];
-            all.into_iter().filter_map(move |(vantage, report)| {
+            all.into_iter().filter_map(move |(source, report)| {
                 let report = report?.0.clone();
-                Some(SourceContradiction { member: member.clone(), source: vantage, report })
+                Some(SourceContradiction { member: member.clone(), source, report })
             })
         });
         all.collect()
@@ -509,9 +511,9 @@ impl LastKnownState {
 
     /// Whether a configured source has given no reading yet for a serving member. The next full probe then comes early.
     pub fn has_unverified_source(&self, evidence: &EtcdEvidence) -> bool {
-        let mut known = self.source_trust.iter();
-        known.any(|(name, known)| {
-            evidence.members.get(name).is_some_and(|readings| !known.covers_all_sources(readings))
+        let mut members = self.source_trust.iter();
+        members.any(|(name, trust)| {
+            evidence.members.get(name).is_some_and(|readings| !trust.covers_all_sources(readings))
         })
     }
 }

@@ -56,15 +56,15 @@ impl LastKnownState {
     pub fn update_without_quorum(mut self, probe: ProbeWithoutQuorum<'_>) -> Self {
         // Ignore a read that began before the stored one finished. Its revision can be lower even if it comes from the
         // same history.
-        let other = probe.evidence.voters.as_ref().filter(|set| set.began > self.at);
+        let untrusted_read = probe.evidence.voters.as_ref().filter(|read| read.began > self.at);
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
         let is_lineage_unknown =
             || Lineage::classify(probe.evidence, &self, &[]) == Lineage::Unread;
-        if let Some(other) = other.filter(|_| !is_lineage_unknown()) {
-            self.other_history = Some(other.cluster_identity().into());
+        if let Some(untrusted_read) = untrusted_read.filter(|_| !is_lineage_unknown()) {
+            self.other_history = Some(untrusted_read.cluster_identity().into());
         }
-        if other.is_some_and(|set| set.revision < self.voters.revision) {
+        if untrusted_read.is_some_and(|read| read.revision < self.voters.revision) {
             self.detect_disk_rollback(probe.evidence);
         }
         let reported = self.voters.voters().filter_map(|(name, listed)| {
@@ -79,25 +79,25 @@ impl LastKnownState {
         });
         let reported: Vec<_> = reported.collect();
         self.learners.extend(reported);
-        let before = self.write_cutoff.take();
-        let found = self.write_cutoff_from_probe(probe).map(|found| match &before {
-            Some(before) => found.advance_if_election_observed(before, probe.evidence.at),
-            None => found,
+        let old_cutoff = self.write_cutoff.take();
+        let new_cutoff = self.write_cutoff_from_probe(probe).map(|new_cutoff| match &old_cutoff {
+            Some(old_cutoff) => new_cutoff.advance_if_election_observed(old_cutoff, probe.evidence.at),
+            None => new_cutoff,
         });
-        let stays_final = |before: &WriteCutoff, found: Option<&WriteCutoff>| {
-            let is_final = found.is_some_and(|found| found.is_final);
-            before.is_final && (is_final || !self.majority_may_write(probe))
+        let stays_final = |old_cutoff: &WriteCutoff, new_cutoff: Option<&WriteCutoff>| {
+            let is_final = new_cutoff.is_some_and(|new_cutoff| new_cutoff.is_final);
+            old_cutoff.is_final && (is_final || !self.majority_may_write(probe))
         };
-        self.write_cutoff = match (before, found) {
-            (Some(before), None) => Some(before).filter(|before| stays_final(before, None)),
-            (Some(before), Some(found))
-                if stays_final(&before, Some(&found)) && self.highest <= before.revision =>
+        self.write_cutoff = match (old_cutoff, new_cutoff) {
+            (Some(old_cutoff), None) => Some(old_cutoff).filter(|old_cutoff| stays_final(old_cutoff, None)),
+            (Some(old_cutoff), Some(new_cutoff))
+                if stays_final(&old_cutoff, Some(&new_cutoff)) && self.highest <= old_cutoff.revision =>
             {
-                let first = before.at.min(found.at);
-                let at = found.elected.map_or(first, |elected| first.max(elected));
-                Some(WriteCutoff { at, is_final: true, revision: before.revision, ..found })
+                let earliest = old_cutoff.at.min(new_cutoff.at);
+                let at = new_cutoff.elected.map_or(earliest, |election_time| earliest.max(election_time));
+                Some(WriteCutoff { at, is_final: true, revision: old_cutoff.revision, ..new_cutoff })
             }
-            (_, found) => found,
+            (_, new_cutoff) => new_cutoff,
         };
         self
     }
@@ -109,11 +109,11 @@ impl LastKnownState {
         let behind = self.voters.voters().filter_map(|(name, listed)| {
             let readings = evidence.members.get(name)?;
             // An unread directory counts as unchanged, since a host that has just booted may not answer yet.
-            let known = self.marks.get(name)?;
-            let is_same =
-                readings.data.value().is_none_or(|data| data.mark.as_ref() == Some(known));
+            let known_wal = self.marks.get(name)?;
+            let has_same_wal =
+                readings.data.value().is_none_or(|data| data.mark.as_ref() == Some(known_wal));
             let revision = self.reported_revision(listed.id, readings)?;
-            (is_same && revision < self.voters.revision).then_some(listed.id)
+            (has_same_wal && revision < self.voters.revision).then_some(listed.id)
         });
         let mut behind: Vec<_> = behind.collect();
         if behind.len() > self.voters.voters().count() / 2 {
@@ -127,17 +127,17 @@ impl LastKnownState {
         if probe.judgement.isolation.is_some() {
             return None;
         }
-        let all = self.voters.voters();
-        let mut cutoffs: Vec<(MemberName, VoterCutoff)> = all
+        let voters = self.voters.voters();
+        let mut cutoffs: Vec<(MemberName, VoterCutoff)> = voters
             .filter_map(|(name, listed)| {
                 Some((name.clone(), self.voter_cutoff(probe, name, listed.id)?))
             })
             .collect();
         let needed = self.voters_to_block_quorum();
-        let lost = cutoffs.iter().filter(|(_, cutoffs)| cutoffs.is_lost).count();
+        let lost = cutoffs.iter().filter(|(_, cutoff)| cutoff.is_lost).count();
         // Writes became impossible once `needed` voters had stopped taking part, so use the time of the last of those.
-        cutoffs.sort_by_key(|(_, cutoffs)| cutoffs.at);
-        let at = cutoffs.get(needed.checked_sub(1)?)?.1.at;
+        cutoffs.sort_by_key(|(_, cutoff)| cutoff.at);
+        let at = cutoffs.get(needed.checked_sub(1)?).map(|(_, cutoff)| cutoff.at)?;
         // The cluster still had a quorum at the last successful read, so an earlier time can only come from a mistaken
         // attestation. Use this probe's time instead.
         let at = if at < self.voters.began { probe.evidence.at } else { at };
@@ -159,18 +159,19 @@ impl LastKnownState {
     /// Whether a majority of the voters runs again, on any data, or has the data to do so.
     fn majority_may_write(&self, probe: ProbeWithoutQuorum<'_>) -> bool {
         let state = |name| probe.judgement.members.get(name);
-        let all = self.voters.voters();
+        let voters = self.voters.voters();
         let is_running = |name| probe.evidence.members.get(name).is_some_and(could_accept_writes);
         let has_data = |member: &MemberState| {
             member.data == Some(DataState::Present) && member.permanence.is_none()
         };
-        let alive = all.filter(|(name, _)| {
+        let possible_writers = voters.filter(|(name, _)| {
             state(*name).is_some_and(|member| member.alive == Some(true) || has_data(member))
                 || is_running(*name)
         });
-        alive.count() > self.voters.voters().count() - self.voters_to_block_quorum()
+        possible_writers.count() > self.voters.voters().count() - self.voters_to_block_quorum()
     }
 
+    /// Since when a voter could not take part in writes. `None` if nothing shows that.
     fn voter_cutoff(
         &self,
         probe: ProbeWithoutQuorum<'_>,
@@ -195,10 +196,10 @@ impl LastKnownState {
             attestation.map(|attestation| attestation.since.unwrap_or(attestation.at));
         // `readings` may be from before a run stopped the member. If it could write then, it could write until that
         // stop, so take the time from the current readings.
-        let last = if could_accept_writes(readings) { current } else { readings };
-        let read = [time_if_known(&last.process), time_if_known(&last.data)].into_iter().flatten();
-        let read = read.max().filter(|_| state.gone);
-        let at = read.into_iter().chain(attested_since).min()?;
+        let down_readings = if could_accept_writes(readings) { current } else { readings };
+        let seen_gone_at = [time_if_known(&down_readings.process), time_if_known(&down_readings.data)].into_iter().flatten();
+        let seen_gone_at = seen_gone_at.max().filter(|_| state.gone);
+        let at = seen_gone_at.into_iter().chain(attested_since).min()?;
         Some(VoterCutoff { at, is_lost: state.permanence.is_some() })
     }
 
@@ -222,8 +223,8 @@ impl LastKnownState {
 
     /// The number of leader changes that each voter's metrics report.
     fn leader_change_counts(&self, probe: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
-        let all = self.voters.voters();
-        all.filter_map(|(name, listed)| {
+        let voters = self.voters.voters();
+        voters.filter_map(|(name, listed)| {
             let metrics = probe.evidence.members.get(name)?.metrics.value()?;
             let reported = metrics.elections.filter(|_| metrics.member_id == Some(listed.id))?;
             Some((name.clone(), reported))
@@ -247,14 +248,14 @@ impl WriteCutoff {
     /// Moves the cutoff to `now` if a voter has seen an election since the cutoff `before`. An election takes a
     /// majority, which may also have accepted writes.
     fn advance_if_election_observed(mut self, before: &Self, now: Time) -> Self {
-        let is_new = |(name, seen): (&MemberName, &i64)| {
-            before.elections.get(name).is_some_and(|earlier| seen > earlier)
+        let has_increased = |(name, count): (&MemberName, &i64)| {
+            before.elections.get(name).is_some_and(|earlier| count > earlier)
         };
-        let noticed = self.elections.iter().any(is_new).then(|| now.max(self.at));
-        self.elected = noticed.or(before.elected);
+        let noticed_at = self.elections.iter().any(has_increased).then(|| now.max(self.at));
+        self.elected = noticed_at.or(before.elected);
         self.at = self.elected.map_or(self.at, |elected| self.at.max(elected));
-        for (name, seen) in &before.elections {
-            self.elections.get_or_insert_with(name.clone(), || *seen);
+        for (name, count) in &before.elections {
+            self.elections.get_or_insert_with(name.clone(), || *count);
         }
         self
     }
@@ -264,7 +265,7 @@ impl WriteCutoff {
 /// WAL has never served a client.
 fn could_accept_writes(readings: &MemberEvidence) -> bool {
     let has_wal = readings.data.value().is_some_and(|data| data.state == DataState::Present);
-    let has_leader = readings.metrics.value().is_some_and(|seen| seen.has_leader == Some(true));
+    let has_leader = readings.metrics.value().is_some_and(|metrics| metrics.has_leader == Some(true));
     let has_process = matches!(readings.process.value(), Some(Some(_)));
     readings.client.value().is_some() || has_leader || (has_process && has_wal)
 }

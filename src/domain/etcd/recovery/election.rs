@@ -47,6 +47,7 @@ pub struct StartRefusal<'a> {
     pub holder: Option<&'a str>,
     /// True if the members that are running or start before this one are enough to elect a leader. This member may then
     /// start after that election.
+    #[deprecated(note = "RENAME may_start_after_election")]
     pub is_next: bool,
 }
 
@@ -55,70 +56,70 @@ impl<'a> Election<'a> {
     /// leader that lacks writes. Members with more recent logs come first, so removing a member from `down` never
     /// causes another to be refused.
     pub fn check_safe_to_start(&self, member: &'a str) -> Result<(), StartRefusal<'a>> {
-        let mut turns: Vec<&str> = self.down.iter().copied().filter(|one| *one != member).collect();
-        turns.push(member);
-        turns.sort_by_key(|one| (Reverse((self.complete.contains(one), self.logs.get(one))), *one));
+        let mut start_order: Vec<&str> = self.down.iter().copied().filter(|voter| *voter != member).collect();
+        start_order.push(member);
+        start_order.sort_by_key(|voter| (Reverse((self.complete.contains(voter), self.logs.get(voter))), *voter));
         // A log that could not be read may be the most recent. Move such members forward in the start order, to just
         // after the first member.
-        turns[1..].sort_by_key(|one| self.logs.contains_key(one));
+        start_order[1..].sort_by_key(|voter| self.logs.contains_key(voter));
         let mut voting = self.running.clone();
         let mut refusal = None;
-        for one in turns {
-            let mut with = voting.clone();
-            with.insert(one);
+        for voter in start_order {
+            let mut voting_after_start = voting.clone();
+            voting_after_start.insert(voter);
             refusal = refusal.or_else(|| {
                 let mut holders =
                     [None].into_iter().chain(self.possibly_ahead.iter().copied().map(Some));
                 let holder =
-                    holders.find(|holder| self.could_outvote_holder(*holder, one, &with))?;
+                    holders.find(|holder| self.could_outvote_holder(*holder, voter, &voting_after_start))?;
                 Some(StartRefusal {
                     holder,
-                    is_next: voting.iter().filter(|one| !self.is_hung_vote_ignored(one)).count()
+                    is_next: voting.iter().filter(|voter| !self.is_hung_vote_ignored(voter)).count()
                         > self.voters / 2,
                 })
             });
-            if one == member {
+            if voter == member {
                 break;
             }
-            voting = with;
+            voting = voting_after_start;
         }
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Whether `one` is hung and can be left out when counting the votes that could discard writes. This applies only
+    /// Whether `voter` is hung and can be left out when counting the votes that could discard writes. This applies only
     /// to writes that are not known to be acknowledged, and only while a serving member has the most recent log.
     ///
     /// A leader that loses its quorum usually has an unacknowledged entry that the others lack, so counting a hung
     /// member's vote would block every other start. Being unresponsive does not make a member hung: a member restarted
     /// without a quorum does not answer, but votes.
-    fn is_hung_vote_ignored(&self, one: &str) -> bool {
-        let best = self.logs.values().max();
-        let is_best = |one: &&str| {
-            self.complete.contains(one) && best.is_some() && self.logs.get(one) == best
+    fn is_hung_vote_ignored(&self, voter: &str) -> bool {
+        let latest_log = self.logs.values().max();
+        let has_latest_log = |voter: &&str| {
+            self.complete.contains(voter) && latest_log.is_some() && self.logs.get(voter) == latest_log
         };
-        self.hanging.contains(one)
-            && !self.serving.contains(one)
-            && self.serving.iter().any(is_best)
+        self.hanging.contains(voter)
+            && !self.serving.contains(voter)
+            && self.serving.iter().any(has_latest_log)
     }
 
-    /// Whether `one` lacks the writes of `holder`, and the members in `voting` that lack them form a majority. With no
-    /// `holder`, this is about the writes that are known to be acknowledged.
+    /// Whether `starting` lacks the writes of `holder`, and the members in `voting` that lack them form a majority.
+    /// With no `holder`, this is about the writes that are known to be acknowledged.
     fn could_outvote_holder(
         &self,
         holder: Option<&str>,
-        one: &str,
+        starting: &str,
         voting: &BTreeSet<&str>,
     ) -> bool {
-        let lacks = |voter: &str| match holder {
+        let lacks_writes = |voter: &str| match holder {
             None => !self.complete.contains(voter),
             Some(holder) => {
                 let both = self.logs.get(voter).zip(self.logs.get(holder));
-                voter != holder && both.is_none_or(|(own, other)| own < other)
+                voter != holder && both.is_none_or(|(voter_log, holder_log)| voter_log < holder_log)
             }
         };
-        let counts =
-            |voter: &str| lacks(voter) && (holder.is_none() || !self.is_hung_vote_ignored(voter));
-        lacks(one) && voting.iter().filter(|voter| counts(voter)).count() > self.voters / 2
+        let could_vote_against =
+            |voter: &str| lacks_writes(voter) && (holder.is_none() || !self.is_hung_vote_ignored(voter));
+        lacks_writes(starting) && voting.iter().filter(|voter| could_vote_against(voter)).count() > self.voters / 2
     }
 }
 

@@ -150,47 +150,47 @@ pub struct WriteHints {
 
 impl Loss {
     /// Computes the loss of recovering from the survivor `kept`. Its data must come from the same history of the
-    /// cluster as the stored state `row`, or their revisions are not comparable.
+    /// cluster as the stored state `last_known`, or their revisions are not comparable.
     ///
     /// If members lost their data and then accepted new writes under their old IDs, those writes also count as lost.
     /// This can overstate the loss.
-    pub fn estimate(row: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
+    pub fn estimate(last_known: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
         // A store that was never written to serves revision 1, but its snapshot reports 0.
         let kept = &SurvivingData { revision: kept.revision.max(1), read: kept.read.clone() };
-        let reported = row.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
-        let highest = reported.fold(row.highest, i64::max);
-        let held = row.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
+        let reported = last_known.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
+        let highest = reported.fold(last_known.highest, i64::max);
+        let last_kept_read = last_known.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
         let is_measured =
-            row.timing.is_measured_since(held.map_or(row.voters.began, |(at, _)| *at));
-        let until = row.write_cutoff.as_ref().map(|ended| ended.at).filter(|_| is_measured);
-        let closed = row.write_cutoff.as_ref().map_or_default(|ended| ended.closed.clone());
-        let window = LossWindow { from: held.map(|(began, _)| *began), until };
+            last_known.timing.is_measured_since(last_kept_read.map_or(last_known.voters.began, |(at, _)| *at));
+        let until = last_known.write_cutoff.as_ref().map(|cutoff| cutoff.at).filter(|_| is_measured);
+        let non_writing_voters = last_known.write_cutoff.as_ref().map_or_default(|cutoff| cutoff.closed.clone());
+        let window = LossWindow { from: last_kept_read.map(|(began, _)| *began), until };
         let lower = revisions_between(highest, kept.revision);
-        let capped =
-            || revision_cap_from_rate(row, writes.per_s_max, until, highest.max(kept.revision));
+        let rate_cap =
+            || revision_cap_from_rate(last_known, writes.per_s_max, until, highest.max(kept.revision));
         let upper =
-            upper_bound_from_wals(row, kept).filter(|upper| upper.max_revisions() >= Some(lower));
-        let upper = upper.unwrap_or_else(|| match capped() {
-            Ok((last, per_s)) => {
-                LossUpperBound::Capped { most: revisions_between(last, kept.revision), per_s }
+            upper_bound_from_wals(last_known, kept).filter(|upper| upper.max_revisions() >= Some(lower));
+        let upper = upper.unwrap_or_else(|| match rate_cap() {
+            Ok((max_revision, per_s)) => {
+                LossUpperBound::Capped { most: revisions_between(max_revision, kept.revision), per_s }
             }
             Err(_) if !is_measured => LossUpperBound::Unknown(UnboundedReason::ClockSet),
             Err(why) => LossUpperBound::Unknown(why),
         });
-        let stalled = row.voters.sole_voter_without_quorum();
-        let voters = row.voters.voters().map(|(name, _)| name);
-        let voters = voters.filter(|name| stalled.is_none_or(|only| only == *name));
+        let sole_voter = last_known.voters.sole_voter_without_quorum();
+        let voters = last_known.voters.voters().map(|(name, _)| name);
+        let voters = voters.filter(|name| sole_voter.is_none_or(|only| only == *name));
         let unread = voters.filter(|name| !kept.read.contains_key(*name)).cloned().collect();
-        let clients: BTreeSet<&String> = row.clients.values().flatten().collect();
+        let clients: BTreeSet<&String> = last_known.clients.values().flatten().collect();
         let clients = clients.into_iter().cloned().collect();
-        let ahead = row.learners.iter().filter(|(_, revision)| **revision > kept.revision);
+        let ahead = last_known.learners.iter().filter(|(_, revision)| **revision > kept.revision);
         let ahead = ahead.map(|(name, revision)| (name.clone(), *revision)).collect();
         let locations = BTreeSet::new();
         Self {
             lower,
             upper,
             window,
-            closed,
+            closed: non_writing_voters,
             last_seen: highest,
             unread,
             ahead,
@@ -230,29 +230,29 @@ impl Loss {
         if self.is_proven_zero() {
             return Ok(());
         }
-        let may = self.describe();
+        let description = self.describe();
         if !self.ahead.is_empty() || self.has_v2_keys() {
-            return Err(may);
+            return Err(description);
         }
         match budget {
-            None => Err(format!("{may}; the cluster has no `loss_budget`")),
+            None => Err(format!("{description}; the cluster has no `loss_budget`")),
             Some(LossBudget::Revisions(most)) => {
                 let is_within = self.upper.max_revisions().is_some_and(|upper| upper <= most);
-                let over = || format!("{may}; `loss_budget` allows {most} revisions");
-                if is_within { Ok(()) } else { Err(over()) }
+                let over_budget = || format!("{description}; `loss_budget` allows {most} revisions");
+                if is_within { Ok(()) } else { Err(over_budget()) }
             }
             Some(LossBudget::Window(longest)) => {
                 let is_within = self.window.span().is_some_and(|span| span <= longest);
                 let longest = format_duration(longest);
-                let over = || format!("{may}; `loss_budget` allows a window of {longest}");
-                if is_within { Ok(()) } else { Err(over()) }
+                let over_budget = || format!("{description}; `loss_budget` allows a window of {longest}");
+                if is_within { Ok(()) } else { Err(over_budget()) }
             }
         }
     }
 }
 
 impl LossUpperBound {
-    /// The cause of a loss that no rebuild or restore of quorate's has caused.
+    /// The cause of the loss, if that is not a rebuild or restore by quorate.
     fn outside_cause(&self) -> Option<UnboundedReason> {
         use UnboundedReason::{LostHistory, NewHistory, OldMajority};
         let Self::Unknown(cause @ (OldMajority | LostHistory | NewHistory)) = self else {
@@ -273,39 +273,39 @@ impl LossUpperBound {
 
 /// The upper bound from WALs, if those of at least half of the voters were read. Every acknowledged write is on a
 /// majority, so one of those WALs has it.
-fn upper_bound_from_wals(row: &LastKnownState, kept: &SurvivingData) -> Option<LossUpperBound> {
+fn upper_bound_from_wals(last_known: &LastKnownState, kept: &SurvivingData) -> Option<LossUpperBound> {
     // Only one voter has ever started, so no other has served a client. A member acknowledges a write only after
     // applying it, so this voter's data has every acknowledged write, even if its WAL was not read.
-    if let Some(voter) = row.voters.sole_voter_without_quorum() {
-        let last = kept.read.get(voter)?.unwrap_or(kept.revision);
+    if let Some(voter) = last_known.voters.sole_voter_without_quorum() {
+        let max_revision = kept.read.get(voter)?.unwrap_or(kept.revision);
         return Some(LossUpperBound::Read {
-            most: revisions_between(last, kept.revision),
+            most: revisions_between(max_revision, kept.revision),
             logs: vec![voter.clone()],
         });
     }
-    let voters = row.voters.voters().map(|(name, _)| name);
+    let voters = last_known.voters.voters().map(|(name, _)| name);
     let logs = voters.filter_map(|name| Some((name.clone(), (*kept.read.get(name)?)?)));
     let logs: BTreeMap<MemberName, i64> = logs.collect();
-    let are_enough = logs.len() >= row.voters.voters().count().div_ceil(2);
-    let last = logs.values().max().filter(|_| are_enough)?;
-    let most = revisions_between(*last, kept.revision);
+    let are_enough = logs.len() >= last_known.voters.voters().count().div_ceil(2);
+    let max_revision = logs.values().max().filter(|_| are_enough)?;
+    let most = revisions_between(*max_revision, kept.revision);
     Some(LossUpperBound::Read { most, logs: logs.into_keys().collect() })
 }
 
 /// The highest revision that the cluster could have reached at the configured maximum write rate before writes stopped,
 /// and that rate. Fails if the observed writes exceed the rate.
 fn revision_cap_from_rate(
-    row: &LastKnownState,
+    last_known: &LastKnownState,
     per_s: Option<u64>,
     until: Option<Time>,
     highest: i64,
 ) -> Result<(i64, u64), UnboundedReason> {
     let per_s = per_s.ok_or(UnboundedReason::NoRate)?;
-    let until = until.filter(|until| *until >= row.voters.began).ok_or(UnboundedReason::NoEnd)?;
-    let since = per_s.saturating_mul(covering_seconds(until.since(row.voters.began)));
-    let last = row.voters.revision.saturating_add(i64::try_from(since).unwrap_or(i64::MAX));
-    let is_refuted = last < highest || per_s < row.peak_rate.mean_per_second;
-    if is_refuted { Err(UnboundedReason::RateRefuted) } else { Ok((last, per_s)) }
+    let until = until.filter(|until| *until >= last_known.voters.began).ok_or(UnboundedReason::NoEnd)?;
+    let max_writes = per_s.saturating_mul(covering_seconds(until.since(last_known.voters.began)));
+    let max_revision = last_known.voters.revision.saturating_add(i64::try_from(max_writes).unwrap_or(i64::MAX));
+    let is_refuted = max_revision < highest || per_s < last_known.peak_rate.mean_per_second;
+    if is_refuted { Err(UnboundedReason::RateRefuted) } else { Ok((max_revision, per_s)) }
 }
 
 /// `to - from`, never below 0.
@@ -387,12 +387,12 @@ impl LossRecord {
     /// Advice on which clients to restart, and why. If the revision went backwards, watches get no events until it
     /// catches up.
     pub fn client_restart_advice(&self) -> Option<String> {
-        let reported = self.loss.client_restart_advice()?;
-        let behind = self.restored_revision.filter(|now| *now <= self.loss.last_seen);
-        Some(match behind {
-            None => reported,
-            Some(now) => format!(
-                "{reported} The revision went back to {now}, so watches receive no events until it passes {} \
+        let advice = self.loss.client_restart_advice()?;
+        let regressed_revision = self.restored_revision.filter(|revision| *revision <= self.loss.last_seen);
+        Some(match regressed_revision {
+            None => advice,
+            Some(revision) => format!(
+                "{advice} The revision went back to {revision}, so watches receive no events until it passes {} \
                  again. Restart every client that has a watch.",
                 self.loss.last_seen
             ),

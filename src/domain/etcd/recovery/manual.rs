@@ -26,17 +26,17 @@ impl ManualRecovery {
     pub fn for_probe(etcd: &Etcd, probe: &Observation) -> Option<Self> {
         let Discovery { distribution, .. } = etcd.discovery.as_deref()?;
         let judgement = &probe.judgement;
-        let answers = probe.evidence.members.iter().filter_map(|(name, readings)| {
+        let voter_statuses = probe.evidence.members.iter().filter_map(|(name, readings)| {
             let (state, status) = (judgement.members.get(name)?, readings.client.value()?);
             let may_vote = state.voter || (judgement.voters.is_empty() && !status.learner);
             (may_vote && state.alive == Some(true)).then_some((name, status))
         });
-        let answers: Vec<_> = answers.collect();
-        let is_leaderless = !answers.is_empty()
-            && answers.iter().all(|(_, status)| status.leader.is_none())
+        let voter_statuses: Vec<_> = voter_statuses.collect();
+        let is_leaderless = !voter_statuses.is_empty()
+            && voter_statuses.iter().all(|(_, status)| status.leader.is_none())
             && !judgement.has_quorum()
             && judgement.isolation.is_none();
-        let best = answers.iter().min_by_key(|(_, status)| Reverse(status.revision));
+        let best = voter_statuses.iter().min_by_key(|(_, status)| Reverse(status.revision));
         // A majority that runs without a leader needs its fault fixed, not a recovery.
         let applies = (is_leaderless || judgement.lacks_quorum()) && !judgement.is_majority_alive();
         applies.then(|| Self {

@@ -36,7 +36,7 @@ impl<'a> NewHistory<'a> {
         })
     }
 
-    /// The previous voters whose places the new cluster does not use.
+    /// The previous voters whose names the new cluster does not list.
     pub(crate) fn omitted_members(self) -> impl Iterator<Item = &'a MemberName> {
         let names = self.previous.voters.voters().map(|(name, _)| name);
         names.filter(move |name| !self.read.members.contains_key(*name))
@@ -48,18 +48,18 @@ impl<'a> NewHistory<'a> {
             return readings.shows_sign_of_life()
                 || matches!(readings.process.value(), Some(Some(_)));
         };
-        let is_listed = self.read.members.values().any(|one| one.id == status.member_id);
+        let is_listed = self.read.members.values().any(|listed| listed.id == status.member_id);
         // A restore with the previous cluster token keeps all IDs, so only the data tells the two apart.
-        let last = self.previous.voters.revision;
-        let has_old_revision = self.read.revision < last && status.revision >= last;
+        let last_revision = self.previous.voters.revision;
+        let has_old_revision = self.read.revision < last_revision && status.revision >= last_revision;
         // An old member that leads the new cluster, or is in sync with its leader, has no other writes.
         let leader = self.read.voters().find(|(_, it)| Some(it.id) == status.leader);
         let has_same_wal = |name: &MemberName| self.previous.has_same_wal(self.evidence, name);
         let has_old_wal = has_same_wal(name) == Some(true)
             && !is_in_sync_with_leader(self.evidence, name, leader.map(|(name, _)| name))
             && self.read.voters().any(|(other, listed)| {
-                let then = self.previous.voters.members.get(other);
-                then.is_some_and(|it| it.id == listed.id) && has_same_wal(other) == Some(false)
+                let old_entry = self.previous.voters.members.get(other);
+                old_entry.is_some_and(|it| it.id == listed.id) && has_same_wal(other) == Some(false)
             });
         status.cluster_id != self.read.cluster_id || !is_listed || has_old_revision || has_old_wal
     }

@@ -16,18 +16,18 @@ use crate::etcd::{
 pub(crate) fn refine_forming_verdict(
     judgement: &mut Judgement,
     evidence: &EtcdEvidence,
-    known: VerdictContext<'_>,
+    context: VerdictContext<'_>,
 ) {
     if judgement.quorum != Quorum::Forming {
         return;
     }
-    if is_total_loss_attested(judgement, evidence, known) {
+    if is_total_loss_attested(judgement, evidence, context) {
         judgement.members.values_mut().for_each(|member| member.voter = true);
         judgement.voters = judgement.members.keys().cloned().collect();
         judgement.quorum = Quorum::Lost { survivors: Vec::new(), permanent: true };
         judgement.reason =
             "quorate has no record of this cluster, and every member in the inventory is attested as lost".into();
-    } else if known.built.is_some() {
+    } else if context.built.is_some() {
         // No probe has read the restored cluster yet, so the `single-cluster` safety check must block. It blocks on
         // `unknown`, but not on `forming`.
         judgement.quorum = Quorum::Unknown;
@@ -38,7 +38,7 @@ pub(crate) fn refine_forming_verdict(
 fn is_total_loss_attested(
     judgement: &Judgement,
     evidence: &EtcdEvidence,
-    known: VerdictContext<'_>,
+    context: VerdictContext<'_>,
 ) -> bool {
     judgement.isolation.is_none()
         && !judgement.members.is_empty()
@@ -46,6 +46,6 @@ fn is_total_loss_attested(
         && judgement.members.iter().all(|(name, member)| {
             member.permanence == Some(Permanence::Attested)
                 && !member.may_run
-                && known.attested.get(name).is_some_and(|attestation| attestation.despite_data)
+                && context.attested.get(name).is_some_and(|attestation| attestation.despite_data)
         })
 }

@@ -10,6 +10,7 @@ pub struct WriteCutoff {
     /// No write was acknowledged after this time.
     pub at: Time,
     /// The voters that could not write then, because they were down or reported no leader.
+    #[deprecated(note = "RENAME non_writing_voters")]
     pub closed: Vec<MemberName>,
     /// Whether so many of them are permanently lost that no majority can write again.
     pub is_final: bool,
@@ -17,10 +18,12 @@ pub struct WriteCutoff {
     pub revision: i64,
     /// Each voter's count of leader changes. An increase shows that a majority existed since.
     #[serde(default)]
+    #[deprecated(note = "RENAME leader_changes")]
     pub elections: SmallMap<MemberName, i64>,
     /// When a voter's count of leader changes was last seen to increase. A majority existed until about then, so `at`
     /// cannot be earlier.
     #[serde(default)]
+    #[deprecated(note = "RENAME last_election_seen_at")]
     pub elected: Option<Time>,
 }
 
@@ -29,8 +32,10 @@ pub struct WriteCutoff {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservationGaps {
     /// Whether quorate's clock was ahead of the wall clock at the last probe.
+    #[deprecated(note = "RENAME is_ahead_of_wall_clock")]
     pub is_ahead: bool,
     /// The time of the last restart or wall clock jump that followed a period of unknown length.
+    #[deprecated(note = "RENAME last_gap_end")]
     pub gap: Option<Time>,
 }
 

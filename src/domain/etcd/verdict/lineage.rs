@@ -26,59 +26,59 @@ pub(crate) enum Lineage {
 }
 
 impl Lineage {
-    /// Compares the cluster that this probe read with the stored `row`. One of the open `doubts` may decide.
+    /// Compares the cluster that this probe read with `last_known`. One of the open `doubts` may decide.
     pub(crate) fn classify(
         evidence: &EtcdEvidence,
-        row: &LastKnownState,
+        last_known: &LastKnownState,
         doubts: &[HistoryDoubt],
     ) -> Self {
-        let Some(set) = &evidence.voters else { return Self::Unbroken };
-        if let Some(doubt) = doubts.iter().find(|it| it.applies_to(set, evidence, row)) {
+        let Some(read) = &evidence.voters else { return Self::Unbroken };
+        if let Some(doubt) = doubts.iter().find(|it| it.applies_to(read, evidence, last_known)) {
             return Self::Broken(doubt.sign);
         }
-        if set.revision < row.voters.revision {
+        if read.revision < last_known.voters.revision {
             return Self::Broken(DoubtSign::LowerRevision);
         }
-        match Self::of_voters(evidence, row, set) {
+        match Self::of_voters(evidence, last_known, read) {
             broken @ Self::Broken(_) => broken,
-            open @ (Self::Unbroken | Self::Unread) => {
-                sign_of_other_data(evidence, row, set).map_or(open, Self::Broken)
+            undecided @ (Self::Unbroken | Self::Unread) => {
+                sign_of_other_data(evidence, last_known, read).map_or(undecided, Self::Broken)
             }
         }
     }
 
     /// Judges a cluster by which of the old voters it has, and whether they serve on their old data.
-    fn of_voters(evidence: &EtcdEvidence, row: &LastKnownState, set: &QuorumRead) -> Self {
-        let serving = || serving_voters(evidence, set);
+    fn of_voters(evidence: &EtcdEvidence, last_known: &LastKnownState, read: &QuorumRead) -> Self {
+        let serving = || serving_voters(evidence, read);
         // If a majority serves on new data with a different raft log, the cluster was recreated, even if a member with
         // the old data follows that majority.
         let on_new_data = serving().filter(|(name, status)| {
-            status.revision > row.voters.revision
-                && has_different_raft_log(status, &row.voters)
-                && has_old_data(evidence, row, name, status) == Some(false)
+            status.revision > last_known.voters.revision
+                && has_different_raft_log(status, &last_known.voters)
+                && has_old_data(evidence, last_known, name, status) == Some(false)
         });
-        if on_new_data.count() > set.voters().count() / 2 {
+        if on_new_data.count() > read.voters().count() / 2 {
             return Self::Broken(DoubtSign::OtherLog);
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
         // The cluster came up between the status requests and the read.
-        if furthest.is_none() && set.cluster_id != row.voters.cluster_id {
+        if furthest.is_none() && read.cluster_id != last_known.voters.cluster_id {
             return Self::Unread;
         }
-        let goes_on = if only_absent_voters_remain(row, set) {
+        let if_not_recreated = if only_absent_voters_remain(last_known, read) {
             Self::Broken(DoubtSign::Lagging)
         } else {
             Self::Unbroken
         };
         let Some(sign) =
-            furthest.and_then(|status| recreation_evidence(evidence, row, set, status))
+            furthest.and_then(|status| recreation_evidence(evidence, last_known, read, status))
         else {
-            return goes_on;
+            return if_not_recreated;
         };
-        let kept = || serving().map(|(name, status)| has_old_data(evidence, row, name, status));
-        if kept().any(|has| has == Some(true)) {
-            goes_on
-        } else if kept().any(|has| has.is_none()) {
+        let old_data_states = || serving().map(|(name, status)| has_old_data(evidence, last_known, name, status));
+        if old_data_states().any(|state| state == Some(true)) {
+            if_not_recreated
+        } else if old_data_states().any(|state| state.is_none()) {
             Self::Unread
         } else {
             Self::Broken(sign)
@@ -86,12 +86,12 @@ impl Lineage {
     }
 }
 
-/// The voters of `set` that answered under their own IDs.
+/// The voters of `read` that answered under their own IDs.
 fn serving_voters<'a>(
     evidence: &'a EtcdEvidence,
-    set: &'a QuorumRead,
+    read: &'a QuorumRead,
 ) -> impl Iterator<Item = (&'a MemberName, &'a MemberStatus)> {
-    set.voters().filter_map(move |(name, listed)| {
+    read.voters().filter_map(move |(name, listed)| {
         let status = evidence.members.get(name)?.client.value()?;
         (status.member_id == listed.id).then_some((name, status))
     })
@@ -100,57 +100,57 @@ fn serving_voters<'a>(
 /// Evidence that a cluster at or above the last known revision has other data, whichever voters it has.
 fn sign_of_other_data(
     evidence: &EtcdEvidence,
-    row: &LastKnownState,
-    set: &QuorumRead,
+    last_known: &LastKnownState,
+    read: &QuorumRead,
 ) -> Option<DoubtSign> {
-    let then = &row.voters;
+    let old_read = &last_known.voters;
     // Count against the longer voter list: an operator may have reduced the cluster to one member on purpose.
-    let is_old_majority = |counts: &dyn Fn(&MemberName) -> bool| {
-        let old = set.voters().filter(|(name, now)| {
-            then.members.get(*name).is_some_and(|it| it.id == now.id) && counts(name)
+    let is_old_majority = |predicate: &dyn Fn(&MemberName) -> bool| {
+        let old = read.voters().filter(|(name, now)| {
+            old_read.members.get(*name).is_some_and(|it| it.id == now.id) && predicate(name)
         });
-        old.count() > set.voters().count().max(then.voters().count()) / 2
+        old.count() > read.voters().count().max(old_read.voters().count()) / 2
     };
     let has_new_wal = |name: &MemberName| {
-        let mark = evidence.members.get(name).and_then(|it| it.data.value()?.mark.as_ref());
-        row.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark)
+        let wal_identity = evidence.members.get(name).and_then(|it| it.data.value()?.mark.as_ref());
+        last_known.marks.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity)
     };
     // A later revision takes a later log entry, unless the log began again on a snapshot.
     let has_shorter_log =
-        |status: &MemberStatus| status.revision > then.revision && status.raft_index < then.index;
+        |status: &MemberStatus| status.revision > old_read.revision && status.raft_index < old_read.index;
     // The member that was read reports the term of the last entry that it applied, which can lag after a snapshot.
-    let following = serving_voters(evidence, set).filter(|(_, status)| status.leader.is_some());
-    let term = following.map(|(_, status)| status.raft_term).fold(set.term, u64::max);
-    let hashes = row.checkpoint.as_deref().zip(evidence.hashes.as_deref());
-    if is_old_majority(&|name| row.has_revision_regressed(name)) {
+    let following = serving_voters(evidence, read).filter(|(_, status)| status.leader.is_some());
+    let term = following.map(|(_, status)| status.raft_term).fold(read.term, u64::max);
+    let hashes = last_known.checkpoint.as_deref().zip(evidence.hashes.as_deref());
+    if is_old_majority(&|name| last_known.has_revision_regressed(name)) {
         Some(DoubtSign::LowerRevision)
     } else if is_old_majority(&has_new_wal) {
         Some(DoubtSign::NewWals)
-    } else if term < then.term && set.began >= row.at {
+    } else if term < old_read.term && read.began >= last_known.at {
         Some(DoubtSign::LowerTerm)
-    } else if serving_voters(evidence, set).filter(|(_, it)| has_shorter_log(it)).count()
-        > set.voters().count() / 2
+    } else if serving_voters(evidence, read).filter(|(_, it)| has_shorter_log(it)).count()
+        > read.voters().count() / 2
     {
         Some(DoubtSign::OtherLog)
     } else if hashes.is_some_and(|(known, now)| known.is_contradicted_by(now)) {
         Some(DoubtSign::OtherHash)
     } else {
-        (!is_same_history(set, Some(row))).then_some(DoubtSign::Unconfirmed)
+        (!is_same_history(read, Some(last_known))).then_some(DoubtSign::Unconfirmed)
     }
 }
 
 /// Whether the log of the cluster began on a restored snapshot.
-pub(super) fn is_restored(evidence: &EtcdEvidence, set: &QuorumRead) -> bool {
-    let reader = evidence.members.get(&set.from).and_then(|it| it.client.value());
+pub(super) fn is_restored(evidence: &EtcdEvidence, read: &QuorumRead) -> bool {
+    let reader = evidence.members.get(&read.from).and_then(|it| it.client.value());
     reader.is_some_and(|status| non_writing_entries(status.raft_index, status.revision) < 0)
 }
 
 /// Whether the only old voters left are ones that did not follow the leader at the last read.
-fn only_absent_voters_remain(row: &LastKnownState, now: &QuorumRead) -> bool {
-    let ids = row.voters.voters().map(|(_, then)| then.id);
-    let (absent, present): (Vec<_>, Vec<_>) = ids.partition(|id| row.absent.contains(id));
-    let has_any = |ids: &[_]| now.voters().any(|(_, listed)| ids.contains(&listed.id));
-    has_any(&absent) && !present.is_empty() && !has_any(&present)
+fn only_absent_voters_remain(last_known: &LastKnownState, read: &QuorumRead) -> bool {
+    let ids = last_known.voters.voters().map(|(_, old)| old.id);
+    let (non_following, following): (Vec<_>, Vec<_>) = ids.partition(|id| last_known.absent.contains(id));
+    let has_any = |ids: &[_]| read.voters().any(|(_, listed)| ids.contains(&listed.id));
+    has_any(&non_following) && !following.is_empty() && !has_any(&following)
 }
 
 /// Whether a member follows `leader`, and both have the same gap between applied index and revision. Members with the
@@ -161,9 +161,9 @@ pub(crate) fn is_in_sync_with_leader(
     leader: Option<&MemberName>,
 ) -> bool {
     let status = |name: &MemberName| evidence.members.get(name)?.client.value();
-    status(name).zip(leader.and_then(status)).is_some_and(|(own, leader)| {
-        own.leader == Some(leader.member_id)
-            && non_writing_entries(own.applied_index, own.revision)
+    status(name).zip(leader.and_then(status)).is_some_and(|(member, leader)| {
+        member.leader == Some(leader.member_id)
+            && non_writing_entries(member.applied_index, member.revision)
                 == non_writing_entries(leader.applied_index, leader.revision)
     })
 }
@@ -172,62 +172,62 @@ pub(crate) fn is_in_sync_with_leader(
 /// data. If the identity of its WAL directory is not known, matching member and cluster IDs are enough.
 fn has_old_data(
     evidence: &EtcdEvidence,
-    row: &LastKnownState,
+    last_known: &LastKnownState,
     name: &MemberName,
     status: &MemberStatus,
 ) -> Option<bool> {
-    let known = row.voters.members.iter().find(|(_, then)| then.id == status.member_id);
-    let Some((old_name, _)) = known.filter(|_| status.cluster_id == row.voters.cluster_id) else {
+    let old_entry = last_known.voters.members.iter().find(|(_, old)| old.id == status.member_id);
+    let Some((old_name, _)) = old_entry.filter(|_| status.cluster_id == last_known.voters.cluster_id) else {
         return Some(false);
     };
-    let Some(then) = row.marks.get(old_name) else { return Some(true) };
+    let Some(known_wal) = last_known.marks.get(old_name) else { return Some(true) };
     let data = evidence.members.get(name)?.data.value()?;
-    (data.state == DataState::Present).then(|| data.mark.as_ref().is_none_or(|mark| mark == then))
+    (data.state == DataState::Present).then(|| data.mark.as_ref().is_none_or(|wal_identity| wal_identity == known_wal))
 }
 
 /// Evidence that the cluster was recreated, and not just moved or replaced member by member. `None` if there is none.
 fn recreation_evidence(
     evidence: &EtcdEvidence,
-    row: &LastKnownState,
-    now: &QuorumRead,
+    last_known: &LastKnownState,
+    new_read: &QuorumRead,
     status: &MemberStatus,
 ) -> Option<DoubtSign> {
-    let then = &row.voters;
-    let has = |set: &QuorumRead, id| set.members.values().any(|listed| listed.id == id);
+    let old_read = &last_known.voters;
+    let lists_id = |read: &QuorumRead, id| read.members.values().any(|listed| listed.id == id);
     // If all members were replaced one by one, no old ID remains, so compare them by name.
-    let has_old_id = now.voters().any(|(_, listed)| has(then, listed.id));
+    let has_old_id = new_read.voters().any(|(_, listed)| lists_id(old_read, listed.id));
     // Find the old voters that are no longer in the cluster. Known limitation: a cluster left by an abandoned rebuild
     // cannot be told from a manual restore here, so `quorate why` and `quorate attest` may give advice that conflicts
     // with that run's remaining steps.
-    let left_out = then.voters().filter(|(name, listed)| {
-        let is_in = if has_old_id { has(now, listed.id) } else { now.members.contains_key(*name) };
-        evidence.members.contains_key(*name) && !is_in
+    let left_out = old_read.voters().filter(|(name, listed)| {
+        let is_still_member = if has_old_id { lists_id(new_read, listed.id) } else { new_read.members.contains_key(*name) };
+        evidence.members.contains_key(*name) && !is_still_member
     });
     if non_writing_entries(status.raft_index, status.revision) < 0 {
-        let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
+        let wal_identity = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
         let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
-        if left_out.iter().any(|name| mark(name).is_some() && mark(name) == row.marks.get(*name)) {
+        if left_out.iter().any(|name| wal_identity(name).is_some() && wal_identity(name) == last_known.marks.get(*name)) {
             return Some(DoubtSign::ExcludesVoterWithData);
         }
         let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
-        let unseen = readings.filter(|one| one.data.value().is_none());
-        (unseen.count() * 2 >= then.voters().count()).then_some(DoubtSign::ExcludesUncheckedVoters)
-    } else if now.cluster_id != then.cluster_id {
+        let unchecked = readings.filter(|member| member.data.value().is_none());
+        (unchecked.count() * 2 >= old_read.voters().count()).then_some(DoubtSign::ExcludesUncheckedVoters)
+    } else if new_read.cluster_id != old_read.cluster_id {
         Some(DoubtSign::OtherClusterId)
-    } else if left_out.count() * 2 >= then.voters().count() {
+    } else if left_out.count() * 2 >= old_read.voters().count() {
         Some(DoubtSign::ExcludesHalf)
     } else {
-        has_different_raft_log(status, then).then_some(DoubtSign::OtherLog)
+        has_different_raft_log(status, old_read).then_some(DoubtSign::OtherLog)
     }
 }
 
-/// Whether a member's raft log cannot be a continuation of the one at the last read (`then`). Within one history,
+/// Whether a member's raft log cannot be a continuation of the one at the last read (`old_read`). Within one history,
 /// neither the term nor the number of entries that wrote nothing decreases. A log that began on a restored snapshot
 /// gives false.
-fn has_different_raft_log(status: &MemberStatus, then: &QuorumRead) -> bool {
-    let own = non_writing_entries(status.raft_index, status.revision);
-    own >= 0
-        && (status.raft_term < then.term || own < non_writing_entries(then.index, then.revision))
+fn has_different_raft_log(status: &MemberStatus, old_read: &QuorumRead) -> bool {
+    let non_writing = non_writing_entries(status.raft_index, status.revision);
+    non_writing >= 0
+        && (status.raft_term < old_read.term || non_writing < non_writing_entries(old_read.index, old_read.revision))
 }
 
 /// Raft index minus revision, which measures the log entries that wrote nothing. It never decreases, because an entry

@@ -37,7 +37,7 @@ pub(super) struct MemberContext<'a> {
     pub(super) last_known: Option<&'a LastKnownState>,
     pub(super) attested: Option<&'a Attestation>,
     /// The member's readings from before a run stopped, masked or moved it.
-    pub(super) before: Option<&'a MemberEvidence>,
+    pub(super) before_takedown: Option<&'a MemberEvidence>,
     /// Whether the cluster was rebuilt since `last_known` was stored.
     pub(super) is_rebuilt: bool,
     pub(super) now: Time,
@@ -60,14 +60,14 @@ pub(super) struct MemberObservation {
     pub(super) state: MemberState,
     /// The leader that the member names in this probe, with its raft term. `None` if it names none, or if its report is
     /// not trusted, as for a learner.
-    pub(super) claim: Option<(EtcdId, u64)>,
+    pub(super) named_leader: Option<(EtcdId, u64)>,
     /// Whether the member reports in this probe that it has a leader, named or not.
     pub(super) has_leader: bool,
     /// The leader that the member names. Taken from the earlier readings if a run has taken it down.
     pub(super) follows: Option<EtcdId>,
     /// Whether the member reports that it has a leader, even without naming it. Taken from the earlier readings if a
     /// run has taken the member down.
-    pub(super) follows_some: bool,
+    pub(super) follows_any_leader: bool,
     /// Whether the member reports in this probe that it has no leader.
     pub(super) reports_no_leader: bool,
     /// Whether a run took the member down, and nothing has restarted it since.
@@ -92,12 +92,12 @@ impl MemberObservation {
             "{replaced} and contains writes that the cluster never made; the member can be replaced only once it is \
              stopped and its data is moved aside"
         );
-        let (claim, follows) = (None, None);
+        let (named_leader, follows) = (None, None);
         Self {
-            claim,
+            named_leader,
             has_leader: false,
             follows,
-            follows_some: false,
+            follows_any_leader: false,
             reports_no_leader: true,
             ..self
         }
@@ -131,7 +131,7 @@ impl MemberObservation {
         let follows = match (leader, self.follows) {
             (Some(leader), Some(named)) => Some(leader == named),
             (None, Some(_)) => Some(true),
-            (_, None) if self.follows_some => Some(true),
+            (_, None) if self.follows_any_leader => Some(true),
             (_, None) => {
                 (self.reports_no_leader || self.state.is_proven_idle == Some(true)).then_some(false)
             }
@@ -192,10 +192,10 @@ pub(super) fn assess_uninventoried_member(
     };
     MemberObservation {
         state,
-        claim: None,
+        named_leader: None,
         has_leader: false,
         follows: None,
-        follows_some: false,
+        follows_any_leader: false,
         reports_no_leader: false,
         is_stopped: false,
     }
@@ -225,15 +225,15 @@ pub(super) fn assess_member(
     let MemberContext { member_list: list, last_known, is_rebuilt, .. } = context;
     let listed = list.and_then(|list| list.members.get(name));
     let context = context.drop_inapplicable_attestation(listed.map(|listed| listed.id));
-    let is_restarted = context.before.is_some_and(|before| was_restarted(current, before));
+    let is_restarted = context.before_takedown.is_some_and(|before| was_restarted(current, before));
     let is_data_back =
-        context.before.is_some_and(|before| has_data_reappeared(current, before, listed));
-    let readings = context.before.filter(|_| !is_restarted && !is_data_back).unwrap_or(current);
+        context.before_takedown.is_some_and(|before| has_data_reappeared(current, before, listed));
+    let readings = context.before_takedown.filter(|_| !is_restarted && !is_data_back).unwrap_or(current);
     let expected = ExpectedIdentity { listed, cluster: list.map(|list| list.cluster_id) };
 
-    let voter = listed.is_some_and(|listed| !listed.learner);
+    let is_voter = listed.is_some_and(|listed| !listed.learner);
     let stored =
-        last_known.filter(|_| voter && !is_restarted && !expected.is_contradicted_by(readings));
+        last_known.filter(|_| is_voter && !is_restarted && !expected.is_contradicted_by(readings));
     let history = stored.map(|it| VoterHistoryCheck::compare(name, readings, it, list, is_rebuilt));
     let data_loss = history.as_ref().and_then(|history| {
         history.data_loss_reason(reported_revision(readings), has_sign_of_life(readings))
@@ -242,7 +242,7 @@ pub(super) fn assess_member(
     let loss_reason = data_loss.as_deref();
     let (liveness, why) =
         decide_liveness(readings, expected, loss_reason, is_restarted, is_data_back, &context);
-    let dead = matches!(liveness, MemberLiveness::Gone | MemberLiveness::Unreachable);
+    let is_down = matches!(liveness, MemberLiveness::Gone | MemberLiveness::Unreachable);
     let data_dir = readings.data.value();
     let data = data_dir.map(|data| data.state);
     let data = if data_loss.is_some() { Some(DataState::Empty) } else { data };
@@ -250,7 +250,7 @@ pub(super) fn assess_member(
     let state = MemberState {
         id: listed.map(|listed| listed.id).or_else(|| reported_member_id(readings)),
         host: current.host.clone(),
-        voter,
+        voter: is_voter,
         learner: Some(listed.map_or_else(reports_learner, |listed| listed.learner)),
         started: listed.map(|listed| !listed.never_started()),
         alive: match liveness {
@@ -275,11 +275,11 @@ pub(super) fn assess_member(
         stranded: false,
         data_back: is_data_back,
         closed: place::is_address_vacant(readings),
-        permanence: dead.then(|| assess_permanence(data, data_dir, &context)).flatten(),
-        quiesced: context.before.is_some(),
+        permanence: is_down.then(|| assess_permanence(data, data_dir, &context)).flatten(),
+        quiesced: context.before_takedown.is_some(),
         why,
     };
-    let is_stopped = context.before.is_some() && !is_restarted;
+    let is_stopped = context.before_takedown.is_some() && !is_restarted;
     with_leader_reports(state, trusted, expected, is_stopped)
 }
 
@@ -292,14 +292,14 @@ fn with_leader_reports(
     is_stopped: bool,
 ) -> MemberObservation {
     let (current, judged) = trusted.unzip();
-    let (claim, has_leader) = current.map_or((None, false), |it| reported_leader(it, expected));
-    let (follows, follows_some) = judged.map_or((None, false), |it| reported_leader(it, expected));
+    let (named_leader, has_leader) = current.map_or((None, false), |it| reported_leader(it, expected));
+    let (follows, follows_any_leader) = judged.map_or((None, false), |it| reported_leader(it, expected));
     MemberObservation {
         state,
-        claim,
+        named_leader,
         has_leader,
         follows: follows.map(|(leader, _)| leader),
-        follows_some,
+        follows_any_leader,
         reports_no_leader: current.is_some_and(|it| reports_no_leader(it, expected)),
         is_stopped,
     }
@@ -413,8 +413,8 @@ impl ExpectedIdentity<'_> {
 
 /// The member ID recorded in the data directory, if a process is running.
 fn running_data_owner(readings: &MemberEvidence) -> Option<EtcdId> {
-    let runs = matches!(readings.process.value(), Some(Some(_)));
-    readings.data.value().filter(|_| runs)?.owner
+    let has_process = matches!(readings.process.value(), Some(Some(_)));
+    readings.data.value().filter(|_| has_process)?.owner
 }
 
 /// The leader and term that a member names, and whether it reports a leader at all. Two reports are ignored: a learner
@@ -503,7 +503,7 @@ fn assess_liveness(
     expected: ExpectedIdentity<'_>,
 ) -> (MemberLiveness, String) {
     let host = &readings.host;
-    let process = readings.process.value().map(Option::is_some);
+    let has_process = readings.process.value().map(Option::is_some);
     let data = readings.data.value().map(|data| data.state);
     let absent_data = match data {
         Some(DataState::Missing) => Some("missing"),
@@ -529,7 +529,7 @@ fn assess_liveness(
         };
         return (MemberLiveness::Alive, why);
     }
-    match (process, absent_data) {
+    match (has_process, absent_data) {
         (Some(true), None) if data.is_some() => {
             (MemberLiveness::Alive, format!("its process runs on {host} and its data is present"))
         }
@@ -547,15 +547,15 @@ fn assess_liveness(
         (Some(false) | None, Some(state)) => {
             (MemberLiveness::Gone, format!("its data directory on {host} is {state}{masked}"))
         }
-        (Some(true) | None, None) => assess_unresponsive_member(readings, process == Some(true)),
+        (Some(true) | None, None) => assess_unresponsive_member(readings, has_process == Some(true)),
     }
 }
 
 /// Judges a member for which neither its ports nor its host are conclusive. It is unreachable only if nothing answers
 /// and Prometheus, as a second kind of source, reports it down. Otherwise it is unknown.
-fn assess_unresponsive_member(readings: &MemberEvidence, runs: bool) -> (MemberLiveness, String) {
+fn assess_unresponsive_member(readings: &MemberEvidence, has_process: bool) -> (MemberLiveness, String) {
     let is_scrape_down = readings.up.value() == Some(&false);
-    if runs {
+    if has_process {
         let process_detail = format!("its process runs on {}", readings.host);
         return (
             MemberLiveness::Unknown,

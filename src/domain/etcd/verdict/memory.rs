@@ -14,9 +14,9 @@ pub(super) struct VoterHistoryCheck<'a> {
     /// The revision of the last linearizable read.
     last_read_revision: i64,
     /// Whether the voter's WAL directory is a different one than when it was last healthy.
-    has_moved: bool,
+    has_new_wal_directory: bool,
     /// Whether its ID was seen as a voter of a cluster with a different history.
-    has_strayed: bool,
+    was_in_foreign_cluster: bool,
     /// Whether its revision was seen to go backwards on the same directory, as after a disk rollback.
     was_rolled_back: bool,
 }
@@ -27,21 +27,21 @@ impl<'a> VoterHistoryCheck<'a> {
         name: &MemberName,
         readings: &'a MemberEvidence,
         last_known: &LastKnownState,
-        set: Option<&QuorumRead>,
+        member_list: Option<&QuorumRead>,
         is_rebuilt: bool,
     ) -> Self {
-        let id = |set: &QuorumRead| set.members.get(name).map(|listed| listed.id);
-        let mark = readings.data.value().and_then(|data| data.mark.as_ref());
-        let is_other =
-            last_known.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
-        let is_same = !is_rebuilt && id(&last_known.voters) == set.and_then(id);
-        let has_moved = is_same && is_other;
+        let id = |member_list: &QuorumRead| member_list.members.get(name).map(|listed| listed.id);
+        let wal_identity = readings.data.value().and_then(|data| data.mark.as_ref());
+        let is_other_wal =
+            last_known.marks.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity);
+        let is_same_member = !is_rebuilt && id(&last_known.voters) == member_list.and_then(id);
+        let has_new_wal_directory = is_same_member && is_other_wal;
         Self {
             readings,
             last_read_revision: last_known.voters.revision,
-            has_moved,
-            has_strayed: last_known.was_in_foreign_cluster(name),
-            was_rolled_back: is_same && mark.is_some() && last_known.has_revision_regressed(name),
+            has_new_wal_directory,
+            was_in_foreign_cluster: last_known.was_in_foreign_cluster(name),
+            was_rolled_back: is_same_member && wal_identity.is_some() && last_known.has_revision_regressed(name),
         }
     }
 
@@ -56,14 +56,14 @@ impl<'a> VoterHistoryCheck<'a> {
     /// A different directory proves nothing about a stopped member, since it may hold a copy. A new directory is also
     /// expected for a member that was added again under a new ID, and for the survivor of a rebuild, even with its old
     /// ID.
-    pub(super) fn data_loss_reason(&self, revision: Option<i64>, answers: bool) -> Option<String> {
-        let seen = self.last_read_revision;
-        if revision == Some(1) && seen > 1 {
-            return Some(format!("its store is empty, but the cluster reached revision {seen}"));
+    pub(super) fn data_loss_reason(&self, revision: Option<i64>, has_sign_of_life: bool) -> Option<String> {
+        let last_revision = self.last_read_revision;
+        if revision == Some(1) && last_revision > 1 {
+            return Some(format!("its store is empty, but the cluster reached revision {last_revision}"));
         }
-        let runs = matches!(self.readings.process.value(), Some(Some(_))) || answers;
-        let caught_up = revision.is_some_and(|revision| revision >= seen && revision > 1);
-        (runs && self.has_moved && !caught_up)
+        let is_running = matches!(self.readings.process.value(), Some(Some(_))) || has_sign_of_life;
+        let caught_up = revision.is_some_and(|revision| revision >= last_revision && revision > 1);
+        (is_running && self.has_new_wal_directory && !caught_up)
             .then(|| self.describe_with_revisions("its data directory was recreated", revision))
     }
 
@@ -73,10 +73,10 @@ impl<'a> VoterHistoryCheck<'a> {
     /// Data in a new directory is accepted as a copy if it is at exactly the last known revision. A higher revision is
     /// not accepted, because it may come from writes that are not part of the known history.
     pub(super) fn data_replaced_reason(&self, reported: Option<i64>) -> Option<String> {
-        let least = self.readings.data.value()?.revision_bounds.map(|(least, _)| least);
-        let revision = reported.or(least);
-        let is_copy = revision == Some(self.last_read_revision) && !self.has_strayed;
-        (self.was_rolled_back || (self.has_moved && !is_copy))
+        let lower_bound = self.readings.data.value()?.revision_bounds.map(|(lower_bound, _)| lower_bound);
+        let revision = reported.or(lower_bound);
+        let is_copy = revision == Some(self.last_read_revision) && !self.was_in_foreign_cluster;
+        (self.was_rolled_back || (self.has_new_wal_directory && !is_copy))
             .then(|| self.describe_with_revisions("its data was replaced", revision))
     }
 

@@ -186,6 +186,7 @@ pub struct MemberState {
     pub address_conflict: Option<String>,
     /// Why a voter's data is not, or may not be, the data that it last served with.
     #[serde(skip)]
+    #[deprecated(note = "RENAME data_replaced_reason")]
     pub replaced: Option<String>,
     /// Whether its host shows a process, or anything answers at its address, even just the peer port. Such a member may
     /// vote.
@@ -193,6 +194,7 @@ pub struct MemberState {
     pub may_run: bool,
     /// Whether its client port refuses connections and no process is seen. This does not prove that it is down.
     #[serde(skip)]
+    #[deprecated(note = "RENAME is_address_vacant")]
     pub closed: bool,
     /// Whether it is a pod that still has its volume, while too many voters are permanently lost for a quorum to
     /// return. Kubernetes may start it only briefly or never, so it counts as a survivor whether or not it runs.
@@ -200,6 +202,7 @@ pub struct MemberState {
     pub stranded: bool,
     /// Whether its data has reappeared since a run took the member down.
     #[serde(skip)]
+    #[deprecated(note = "RENAME has_data_reappeared")]
     pub data_back: bool,
     /// Why the member is permanently lost. Set only for a member that is down.
     pub permanence: Option<Permanence>,
@@ -262,12 +265,12 @@ impl Judgement {
         self.quorum == Quorum::Unknown
     }
 
-    /// Whether the cluster is fully healthy. `None` if unknown. A single voter with a quorum is healthy if `whole`
-    /// confirms that no other member is expected.
-    pub fn is_fully_healthy(&self, whole: impl FnOnce() -> bool) -> Option<bool> {
+    /// Whether the cluster is fully healthy. `None` if unknown. A single voter with a quorum is healthy if
+    /// `is_only_member` confirms that no other member is expected.
+    pub fn is_fully_healthy(&self, is_only_member: impl FnOnce() -> bool) -> Option<bool> {
         match self.quorum {
             Quorum::Healthy => Some(true),
-            Quorum::Single if self.voters_current => whole().then_some(true),
+            Quorum::Single if self.voters_current => is_only_member().then_some(true),
             Quorum::Unknown | Quorum::NotConfigured | Quorum::Forming | Quorum::Single => None,
             Quorum::Degraded { .. } | Quorum::LeaderlessAlive | Quorum::Lost { .. } => Some(false),
         }
@@ -307,7 +310,7 @@ impl Judgement {
 
     /// Whether the cluster has one voter, and that voter is down. The verdict `single` does not show this.
     pub fn is_only_voter_down(&self) -> bool {
-        let is_down = |name| self.members.get(name).is_some_and(|one| one.alive == Some(false));
+        let is_down = |name| self.members.get(name).is_some_and(|member| member.alive == Some(false));
         matches!(self.quorum, Quorum::Single) && self.voters.iter().any(is_down)
     }
 
@@ -381,8 +384,8 @@ impl Judgement {
 
     /// Selects the readings to store, from voters that are alive and serving.
     ///
-    /// A voter that lost its data is left out, so its old WAL mark stays and the loss remains detectable. A member that
-    /// a run has taken down is left out too, unless it answers under a new ID. A new ID shows the restored member,
+    /// A voter that lost its data is left out, so its old WAL identity stays and the loss remains detectable. A member
+    /// that a run has taken down is left out too, unless it answers under a new ID. A new ID shows the restored member,
     /// which can come up even after its start step has failed.
     pub fn readings_to_retain(
         &self,
@@ -390,33 +393,33 @@ impl Judgement {
         quiesced: &QuiescedMembers,
     ) -> RetainedReadings {
         let owner = |readings: &MemberEvidence| readings.data.value().and_then(|data| data.owner);
-        let is_free = |name: &MemberName| {
-            let now = evidence.members.get(name).and_then(|now| now.client.value());
+        let is_not_taken_down = |name: &MemberName| {
+            let current = evidence.members.get(name).and_then(|current| current.client.value());
             quiesced.get(name).is_none_or(|before| {
-                now.zip(owner(before)).is_some_and(|(now, then)| now.member_id != then)
+                current.zip(owner(before)).is_some_and(|(current, old_id)| current.member_id != old_id)
             })
         };
-        let fit = |name: &MemberName| {
+        let should_retain = |name: &MemberName| {
             self.members.get(name).is_some_and(|member| {
-                member.voter && member.serving && is_free(name) && member.alive == Some(true)
+                member.voter && member.serving && is_not_taken_down(name) && member.alive == Some(true)
             })
         };
-        let absent = self.members.values().filter(|one| one.voter && one.follows != Some(true));
-        let absent = absent.filter_map(|one| one.id).collect();
-        let mut all = RetainedReadings { absent, ..RetainedReadings::default() };
-        for (name, member) in evidence.members.iter().filter(|(name, _)| fit(name)) {
-            let mark = member.data.value().and_then(|data| data.mark.clone());
-            all.marks.extend(mark.map(|mark| (name.clone(), mark)));
+        let absent = self.members.values().filter(|member| member.voter && member.follows != Some(true));
+        let absent = absent.filter_map(|member| member.id).collect();
+        let mut retained = RetainedReadings { absent, ..RetainedReadings::default() };
+        for (name, member) in evidence.members.iter().filter(|(name, _)| should_retain(name)) {
+            let wal_identity = member.data.value().and_then(|data| data.mark.clone());
+            retained.marks.extend(wal_identity.map(|wal_identity| (name.clone(), wal_identity)));
             let version = member.client.value().map(|status| status.version.clone());
-            all.versions.extend(version.map(|version| (name.clone(), version)));
+            retained.versions.extend(version.map(|version| (name.clone(), version)));
             let process = member.process.value().and_then(Option::as_ref);
-            all.clients.extend(process.map(|process| (name.clone(), process.clients.clone())));
-            all.forces.extend(process.map(|process| (name.clone(), process.forces.clone())));
-            let listed = evidence.voters.as_ref().and_then(|set| set.members.get(name));
+            retained.clients.extend(process.map(|process| (name.clone(), process.clients.clone())));
+            retained.forces.extend(process.map(|process| (name.clone(), process.forces.clone())));
+            let listed = evidence.voters.as_ref().and_then(|read| read.members.get(name));
             let trust =
-                listed.and_then(|one| MemberSourceTrust::from_serving_member(name, one, evidence));
-            all.source_trust.extend(trust.map(|trust| (name.clone(), trust)));
+                listed.and_then(|listed| MemberSourceTrust::from_serving_member(name, listed, evidence));
+            retained.source_trust.extend(trust.map(|trust| (name.clone(), trust)));
         }
-        all
+        retained
     }
 }

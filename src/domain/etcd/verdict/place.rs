@@ -15,7 +15,7 @@ use crate::{
 pub(super) fn foreign_etcd_reason(
     readings: &MemberEvidence,
     listed: Option<&ListedMember>,
-    set: Option<&QuorumRead>,
+    member_list: Option<&QuorumRead>,
     last_known: Option<&LastKnownState>,
 ) -> Option<String> {
     if listed.is_some_and(|listed| !listed.learner && !listed.never_started()) {
@@ -25,16 +25,16 @@ pub(super) fn foreign_etcd_reason(
         let refusal = readings.client.rejection_reason()?;
         return Some(format!("an etcd is running that rejects quorate's requests ({refusal})"));
     };
-    let (set, cluster) = (set?, status.cluster_id);
-    if cluster != set.cluster_id {
-        let is_old = last_known.is_some_and(|row| {
-            row.replaced == Some(cluster) && (row.is_rebuilt || status.leader.is_none())
+    let (member_list, cluster_id) = (member_list?, status.cluster_id);
+    if cluster_id != member_list.cluster_id {
+        let is_of_replaced_cluster = last_known.is_some_and(|stored| {
+            stored.replaced == Some(cluster_id) && (stored.is_rebuilt || status.leader.is_none())
         });
-        return (!is_old).then(|| format!("a member of another cluster is running ({cluster})"));
+        return (!is_of_replaced_cluster).then(|| format!("a member of another cluster is running ({cluster_id})"));
     }
     // A member that split off with `--force-new-cluster` keeps the cluster ID, so also check that its leader is one of
     // this cluster's members.
-    let is_listed = |id: &EtcdId| set.members.values().any(|listed| listed.id == *id);
+    let is_listed = |id: &EtcdId| member_list.members.values().any(|listed| listed.id == *id);
     let leader = status.leader.filter(|leader| !is_listed(leader))?;
     Some(format!("an etcd is running whose leader is not a member of this cluster ({leader})"))
 }

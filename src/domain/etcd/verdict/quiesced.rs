@@ -19,7 +19,7 @@ const DATALESS_UPTIME_MAX_MS: u64 = 5_000;
 /// A new process is ignored if the member had no WAL, still has none and answers on no port. Such a member exits at
 /// startup, and its service manager keeps restarting it until the run's stop takes effect.
 pub(super) fn was_restarted(current: &MemberEvidence, before: &MemberEvidence) -> bool {
-    let runs_anew = match (current.process.value(), before.process.value()) {
+    let has_new_process = match (current.process.value(), before.process.value()) {
         (Some(Some(now)), Some(Some(then))) => {
             now.pid != then.pid
                 || (now.started_at.is_some()
@@ -30,19 +30,19 @@ pub(super) fn was_restarted(current: &MemberEvidence, before: &MemberEvidence) -
         (Some(None) | None, _) => false,
     };
     let started = current.process.value().and_then(|process| process.as_ref()?.started_at);
-    let is_a_try =
+    let has_just_started =
         started.is_some_and(|at| at.0.abs_diff(current.process.at.0) < DATALESS_UPTIME_MAX_MS);
     // An unmounted volume counts as having no WAL. Had the new process created one under the mount point, the data
     // would have been read as present.
-    let is_blank = |readings: &MemberEvidence| {
+    let has_no_wal = |readings: &MemberEvidence| {
         readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
-            || (is_a_try && readings.data.unmounted_detail().is_some())
+            || (has_just_started && readings.data.unmounted_detail().is_some())
     };
-    let only_listens = is_a_try && current.peer.cause() == Some(UnknownReadingCause::Tls);
-    let is_silent = !(current.client.has_answered()
-        || (current.peer.has_answered() && !only_listens)
+    let is_only_tls_handshake = has_just_started && current.peer.cause() == Some(UnknownReadingCause::Tls);
+    let is_unresponsive = !(current.client.has_answered()
+        || (current.peer.has_answered() && !is_only_tls_handshake)
         || current.metrics.has_answered());
-    (runs_anew && !(is_blank(before) && is_blank(current) && is_silent))
+    (has_new_process && !(has_no_wal(before) && has_no_wal(current) && is_unresponsive))
         || (current.client.value().is_some() && before.client.value().is_none())
 }
 
@@ -53,13 +53,13 @@ pub(super) fn has_data_reappeared(
     before: &MemberEvidence,
     listed: Option<&ListedMember>,
 ) -> bool {
-    let found = |readings: &MemberEvidence| {
+    let owner_if_present = |readings: &MemberEvidence| {
         let data = readings.data.value().filter(|data| data.state == DataState::Present);
         data.map(|data| data.owner)
     };
-    let was_dead =
+    let was_down =
         before.client.value().is_none() && !matches!(before.process.value(), Some(Some(_)));
     let is_own =
         |owner: Option<EtcdId>| owner.zip(listed).is_none_or(|(owner, listed)| owner == listed.id);
-    was_dead && found(before).is_none() && found(current).is_some_and(is_own)
+    was_down && owner_if_present(before).is_none() && owner_if_present(current).is_some_and(is_own)
 }

@@ -39,31 +39,31 @@ const SPLIT_BRAIN_REASON: &str = "the members form two clusters, each with its o
 /// A member's report of a leader gives `unknown` unless a linearizable read in the same probe confirms it.
 pub fn judge(
     evidence: &EtcdEvidence,
-    known: VerdictContext<'_>,
+    verdict_context: VerdictContext<'_>,
     quiesced: &QuiescedMembers,
     now: Time,
 ) -> Judgement {
-    let VerdictContext { last_known, attested, doubts, built, .. } = known;
+    let VerdictContext { last_known, attested, doubts, built, .. } = verdict_context;
     // Ignore the stored state if the inventory no longer has any etcd member.
     let stored = last_known.filter(|_| !evidence.members.is_empty());
     let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
     let lineage = stored.map_or(Lineage::Unbroken, |it| Lineage::classify(evidence, it, doubts));
-    let is_trusted = |set: &&QuorumRead| {
-        built == Some(set.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
+    let is_trusted = |read: &&QuorumRead| {
+        built == Some(read.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
     };
-    let current = evidence.voters.as_ref().filter(is_trusted);
+    let trusted_read = evidence.voters.as_ref().filter(is_trusted);
     // Once operators have attested all old voters, the stored state does not apply to the new cluster.
-    let stored = stored.filter(|_| !(are_all_attested && current.is_some()));
-    let set = current.or_else(|| stored.map(|stored| &stored.voters));
+    let stored = stored.filter(|_| !(are_all_attested && trusted_read.is_some()));
+    let list = trusted_read.or_else(|| stored.map(|stored| &stored.voters));
     // If the current cluster was accepted although it does not continue the stored history, it was rebuilt. New data
     // directories are then expected.
-    let is_rebuilt = current.is_some_and(|set| !is_same_history(set, stored));
-    let (member_list, last_known) = (set, stored);
+    let is_rebuilt = trusted_read.is_some_and(|read| !is_same_history(read, stored));
+    let (member_list, last_known) = (list, stored);
     let context =
-        MemberContext { member_list, last_known, attested: None, before: None, is_rebuilt, now };
-    let mut members = assess_members(evidence, attested, quiesced, current, context);
+        MemberContext { member_list, last_known, attested: None, before_takedown: None, is_rebuilt, now };
+    let mut members = assess_members(evidence, attested, quiesced, trusted_read, context);
 
-    count_unstarted_as_down(&mut members, set.filter(|_| current.is_none()));
+    count_unstarted_as_down(&mut members, list.filter(|_| trusted_read.is_none()));
     mark_stranded_pods(&mut members, evidence);
 
     let isolation = isolation_reason(&evidence.control);
@@ -72,11 +72,11 @@ pub fn judge(
     let split_reason = evidence.read_error.as_deref().unwrap_or(SPLIT_BRAIN_REASON);
     let is_split = !evidence.split_reads.is_empty();
     let table = VerdictTable {
-        voters: set.map(|set| set.voters().map(|(name, _)| name.clone()).collect()),
-        confirmed: current.is_some(),
+        voters: list.map(|read| read.voters().map(|(name, _)| name.clone()).collect()),
+        has_trusted_read: trusted_read.is_some(),
         has_two_source_kinds: source_kinds.len() >= 2,
         read_error: evidence.read_error.as_deref(),
-        refused: evidence.refused,
+        was_read_rejected: evidence.refused,
         split_reason: (is_split && built.is_some()).then_some(split_reason),
         members: &members,
     };
@@ -85,34 +85,34 @@ pub fn judge(
     let alarms = alarm::active_alarm_kinds(evidence);
     let voter_count = table.voters.as_ref().map_or(0, Vec::len);
     let mut quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
-    if let (Some(other), None, Some(last_known)) = (&evidence.voters, current, stored) {
-        let distrust = untrusted_cluster_reason(other, last_known, lineage);
+    if let (Some(untrusted_read), None, Some(last_known)) = (&evidence.voters, trusted_read, stored) {
+        let untrusted_reason = untrusted_cluster_reason(untrusted_read, last_known, lineage);
         // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
-        if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, other) {
+        if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, untrusted_read) {
             quorum = Quorum::Unknown;
         }
         // The cluster has a leader, but its read was rejected because its history is not trusted. `VerdictTable` sees
         // only a leader without a read and would blame stalled disks, so replace its reason with the real one.
         let replaces_reason = quorum == Quorum::Unknown && isolation.is_none();
-        reason = if replaces_reason { distrust } else { format!("{reason}; {distrust}") };
+        reason = if replaces_reason { untrusted_reason } else { format!("{reason}; {untrusted_reason}") };
     }
     if is_split && built.is_none() {
         reason.extend(["; ", split_reason]);
     }
-    reason.push_str(&foreign_etcd_warnings(&members, current));
+    reason.push_str(&foreign_etcd_warnings(&members, trusted_read));
     let voters = table.voters.clone().unwrap_or_default();
-    let has_quorum = leader.is_some() && current.is_some();
+    let has_quorum = leader.is_some() && trusted_read.is_some();
     let leader = leader.and_then(|leader| leader.id);
     let is_leader = |member: &MemberObservation| leader.is_some() && member.state.id == leader;
     Judgement {
-        committed: set.map(|set| (set.revision, set.index, set.term)),
-        cluster_id: set.map(|set| set.cluster_id),
+        committed: list.map(|read| (read.revision, read.index, read.term)),
+        cluster_id: list.map(|read| read.cluster_id),
         given_up: stored.map_or_default(|last_known| last_known.given_up.clone()),
         quorum,
         reason,
         leader: members.iter().find(|(_, member)| is_leader(member)).map(|(name, _)| name.clone()),
         voters,
-        voters_current: current.is_some(),
+        voters_current: trusted_read.is_some(),
         isolation,
         alarms,
         members: members
@@ -128,21 +128,21 @@ fn assess_members(
     evidence: &EtcdEvidence,
     attested: &BTreeMap<MemberName, Attestation>,
     quiesced: &QuiescedMembers,
-    current: Option<&QuorumRead>,
+    trusted_read: Option<&QuorumRead>,
     shared: MemberContext<'_>,
 ) -> BTreeMap<MemberName, MemberObservation> {
     let mut members: BTreeMap<MemberName, MemberObservation> = BTreeMap::new();
     for (name, readings) in &evidence.members {
-        let (attested, before) = (attested.get(name), quiesced.get(name));
-        let context = MemberContext { attested, before, ..shared };
+        let (attested, before_takedown) = (attested.get(name), quiesced.get(name));
+        let context = MemberContext { attested, before_takedown, ..shared };
         members.insert(
             name.clone(),
-            member::assess_member(name, readings, context).clear_leader_if_diverged(current),
+            member::assess_member(name, readings, context).clear_leader_if_diverged(trusted_read),
         );
     }
-    for (name, listed) in shared.member_list.iter().flat_map(|set| set.members.iter()) {
+    for (name, listed) in shared.member_list.iter().flat_map(|read| read.members.iter()) {
         let attested = attested.get(name);
-        let context = MemberContext { attested, before: None, ..shared };
+        let context = MemberContext { attested, before_takedown: None, ..shared };
         members
             .entry(name.clone())
             .or_insert_with(|| member::assess_uninventoried_member(listed, context));
@@ -155,7 +155,7 @@ fn count_unstarted_as_down(
     members: &mut BTreeMap<MemberName, MemberObservation>,
     last: Option<&QuorumRead>,
 ) {
-    if last.is_some_and(|set| set.sole_voter_without_quorum().is_some()) {
+    if last.is_some_and(|read| read.sole_voter_without_quorum().is_some()) {
         members.values_mut().for_each(MemberObservation::count_down_if_unstarted);
     }
 }
@@ -180,7 +180,7 @@ fn mark_stranded_pods(
 
 /// Explains why a cluster that has a leader is not trusted as the one last seen, and what to do.
 fn untrusted_cluster_reason(
-    other: &QuorumRead,
+    untrusted_read: &QuorumRead,
     last_known: &LastKnownState,
     lineage: Lineage,
 ) -> String {
@@ -194,17 +194,17 @@ fn untrusted_cluster_reason(
         "the responding cluster accepts writes at revision {} (last seen: {}), but has a different history ({sign}), so \
          it is not trusted and may lack acknowledged writes; find out who started it before stopping it, and to keep \
          it, use `quorate accept-history`",
-        other.revision, last_known.voters.revision
+        untrusted_read.revision, last_known.voters.revision
     )
 }
 
 /// Warns of each member at whose address an etcd from outside this cluster serves and may accept writes.
 fn foreign_etcd_warnings(
     members: &BTreeMap<MemberName, MemberObservation>,
-    current: Option<&QuorumRead>,
+    trusted_read: Option<&QuorumRead>,
 ) -> String {
     let is_listed = |name: &MemberName| {
-        current.is_some_and(|set| set.voters().any(|(_, listed)| listed.name == name.as_str()))
+        trusted_read.is_some_and(|read| read.voters().any(|(_, listed)| listed.name == name.as_str()))
     };
     let serving = members.iter().filter(|(name, member)| member.state.serving && is_listed(name));
     let warnings = serving.filter_map(|(name, member)| {
@@ -236,13 +236,13 @@ fn apply_alarms<'a>(
 }
 
 /// Whether a linearizable read continues the stored history. Revisions never decrease, so a lower one means that the
-/// members lost their data. Such a cluster is remembered in `LastKnownState::other_history`, and stays untrusted after its
-/// revision catches up.
-pub(crate) fn is_same_history(set: &QuorumRead, last_known: Option<&LastKnownState>) -> bool {
-    last_known.is_none_or(|LastKnownState { voters: ours, other_history: other, .. }| {
-        set.revision >= ours.revision
-            && !other.as_ref().is_some_and(|other| {
-                other.is_continued_by(&set.cluster_identity(), &ours.cluster_identity())
+/// members lost their data. Such a cluster is remembered in `LastKnownState::other_history`, and stays untrusted after
+/// its revision catches up.
+pub(crate) fn is_same_history(read: &QuorumRead, last_known: Option<&LastKnownState>) -> bool {
+    last_known.is_none_or(|LastKnownState { voters: stored_read, other_history, .. }| {
+        read.revision >= stored_read.revision
+            && !other_history.as_ref().is_some_and(|other_history| {
+                other_history.is_continued_by(&read.cluster_identity(), &stored_read.cluster_identity())
             })
     })
 }
@@ -275,13 +275,13 @@ struct ConfirmedLeader {
 struct VerdictTable<'a> {
     voters: Option<Vec<MemberName>>,
     /// Whether a trusted linearizable read succeeded in this probe.
-    confirmed: bool,
+    has_trusted_read: bool,
     /// Whether at least two kinds of source (network, hosts, Prometheus) were probed.
     has_two_source_kinds: bool,
     /// Why the linearizable read failed although members report a leader.
     read_error: Option<&'a str>,
     /// Whether etcd rejected that read, which says nothing about the members' health.
-    refused: bool,
+    was_read_rejected: bool,
     /// The reason to give if both the rebuilt cluster and another one have a leader. An operator must choose between
     /// them, so the run must not succeed.
     split_reason: Option<&'a str>,
@@ -292,22 +292,22 @@ impl VerdictTable<'_> {
     /// The confirmed leader, if any. Two members name it, or one names it and its own metrics report a leader, or a
     /// linearizable read in this probe proves that there is one.
     fn confirmed_leader(&self) -> Option<ConfirmedLeader> {
-        let mut claims: BTreeMap<EtcdId, (usize, u64)> = BTreeMap::new();
-        for (leader, term) in self.members.values().filter_map(|member| member.claim) {
-            let (count, newest_term) = claims.entry(leader).or_default();
+        let mut reports_by_leader: BTreeMap<EtcdId, (usize, u64)> = BTreeMap::new();
+        for (leader, term) in self.members.values().filter_map(|member| member.named_leader) {
+            let (count, newest_term) = reports_by_leader.entry(leader).or_default();
             *count += 1;
             *newest_term = term.max(*newest_term);
         }
-        for (leader, (count, _)) in &mut claims {
+        for (leader, (count, _)) in &mut reports_by_leader {
             let agrees = |member: &&MemberObservation| {
-                member.state.id == Some(*leader) && member.claim.is_none() && member.has_leader
+                member.state.id == Some(*leader) && member.named_leader.is_none() && member.has_leader
             };
             *count += self.members.values().filter(agrees).count();
         }
-        let most_named = claims.into_iter().max_by_key(|(_, weight)| *weight);
+        let most_named = reports_by_leader.into_iter().max_by_key(|(_, count_and_term)| *count_and_term);
         let id =
-            most_named.filter(|(_, (count, _))| self.confirmed || *count >= 2).map(|(id, _)| id);
-        (self.confirmed || id.is_some()).then_some(ConfirmedLeader { id })
+            most_named.filter(|(_, (count, _))| self.has_trusted_read || *count >= 2).map(|(id, _)| id);
+        (self.has_trusted_read || id.is_some()).then_some(ConfirmedLeader { id })
     }
 
     /// Applies the verdict rules in order. The first that matches decides.
@@ -316,7 +316,7 @@ impl VerdictTable<'_> {
         leader: Option<ConfirmedLeader>,
         isolation: Option<&str>,
     ) -> (Quorum, String) {
-        // With `etcd.endpoints`, `unread` says why no member is known yet.
+        // With `etcd.endpoints`, `read_error` says why no member is known yet.
         if self.members.is_empty() && self.read_error.is_none() {
             return (Quorum::NotConfigured, "the cluster has no `etcd` section".into());
         }
@@ -326,11 +326,11 @@ impl VerdictTable<'_> {
         if let Some(isolation) = isolation {
             return (Quorum::Unknown, format!("quorate may be network-isolated: {isolation}"));
         }
-        if let Some(rival) = self.split_reason {
-            return (Quorum::Unknown, rival.into());
+        if let Some(reason) = self.split_reason {
+            return (Quorum::Unknown, reason.into());
         }
         if let [voter] = voters.as_slice()
-            && !self.confirmed
+            && !self.has_trusted_read
             && self
                 .members
                 .get(voter)
@@ -346,7 +346,7 @@ impl VerdictTable<'_> {
             return (Quorum::Single, self.single_voter_reason(voters));
         }
         match leader {
-            Some(leader) if self.confirmed => return self.verdict_with_leader(voters, leader),
+            Some(leader) if self.has_trusted_read => return self.verdict_with_leader(voters, leader),
             Some(leader) => return (Quorum::Unknown, self.unproven_leader_reason(leader)),
             None => {}
         }
@@ -362,7 +362,7 @@ impl VerdictTable<'_> {
         let not_serving =
             self.non_serving_members(&self.members.keys().cloned().collect::<Vec<_>>());
         match (self.read_error, not_serving.as_slice()) {
-            (Some(unread), _) => format!("{summary}: {unread}"),
+            (Some(read_error), _) => format!("{summary}: {read_error}"),
             (None, []) => format!("{summary}: the members respond, but none has a leader"),
             (None, not_serving) => {
                 format!("{summary}: {}", self.explain_member_states(not_serving))
@@ -403,7 +403,7 @@ impl VerdictTable<'_> {
     fn unproven_leader_reason(&self, leader: ConfirmedLeader) -> String {
         let (leader_label, why) =
             (self.describe_leader(leader), self.read_error.unwrap_or("not attempted"));
-        if self.refused {
+        if self.was_read_rejected {
             return format!("the members report {leader_label}, but reject quorate's reads: {why}");
         }
         format!(
@@ -413,12 +413,12 @@ impl VerdictTable<'_> {
 
     /// The reason for `unknown` when some members report a leader that nothing confirms. `None` if none reports one.
     fn unconfirmed_leader_reason(&self) -> Option<String> {
-        let claims =
-            self.members.iter().filter(|(_, member)| member.claim.is_some() || member.has_leader);
-        let claimants: Vec<_> = claims.map(|(name, _)| name.clone()).collect();
+        let reporting =
+            self.members.iter().filter(|(_, member)| member.named_leader.is_some() || member.has_leader);
+        let reporters: Vec<_> = reporting.map(|(name, _)| name.clone()).collect();
         let why = self.read_error.map_or(String::new(), |why| format!(" ({why})"));
-        let (all, not_serving) = (join_names(&claimants), self.non_serving_members(&claimants));
-        match (claimants.as_slice(), not_serving.as_slice()) {
+        let (all, not_serving) = (join_names(&reporters), self.non_serving_members(&reporters));
+        match (reporters.as_slice(), not_serving.as_slice()) {
             ([], _) => None,
             ([one], []) => Some(format!(
                 "only {one} reports a leader, which is not confirmed{why}; if this persists, its disk may be stalled"
@@ -486,7 +486,7 @@ impl VerdictTable<'_> {
         let needed = majority(voters.len());
         let total = voters.len();
         let alive = self.voters_with_liveness(voters, Some(true));
-        let dead = self.voters_with_liveness(voters, Some(false));
+        let down = self.voters_with_liveness(voters, Some(false));
         let leaderless_count =
             voters.iter().filter(|name| self.members[*name].reports_no_leader).count();
         let possible_quorum: Vec<_> = voters
@@ -503,9 +503,9 @@ impl VerdictTable<'_> {
             );
             return (Quorum::LeaderlessAlive, reason);
         }
-        if total - dead.len() >= needed {
+        if total - down.len() >= needed {
             let living: Vec<_> =
-                voters.iter().filter(|name| !dead.contains(name)).cloned().collect();
+                voters.iter().filter(|name| !down.contains(name)).cloned().collect();
             let reason = if leaderless_count == 0 {
                 format!("no voter could be queried: {}", self.explain_member_states(&living))
             } else {
@@ -520,18 +520,18 @@ impl VerdictTable<'_> {
             let reason = "the voters appear down, but only one source is available".into();
             return (Quorum::Unknown, reason);
         }
-        let permanent = dead.iter().all(|name| self.members[name].state.permanence.is_some());
+        let permanent = down.iter().all(|name| self.members[name].state.permanence.is_some());
         let living = match alive.as_slice() {
             [] => "no voter is known to be alive".to_owned(),
             some => format!("alive: {}", join_names(some)),
         };
-        let has_served = dead.iter().any(|name| self.members[name].state.started != Some(false));
+        let has_served = down.iter().any(|name| self.members[name].state.started != Some(false));
         let may_return = !permanent && has_served;
-        let doubt = if may_return { "; some of the down voters may come back" } else { "" };
+        let return_note = if may_return { "; some of the down voters may come back" } else { "" };
         let reason = format!(
-            "{} of {total} voters are down (quorum needs {needed}): {}; {living}{doubt}",
-            dead.len(),
-            self.explain_member_states(&dead)
+            "{} of {total} voters are down (quorum needs {needed}): {}; {living}{return_note}",
+            down.len(),
+            self.explain_member_states(&down)
         );
         (Quorum::Lost { survivors: alive, permanent }, reason)
     }

@@ -18,11 +18,11 @@ pub(super) fn untrusted_reading_details<'a>(
     readings: &'a MemberEvidence,
     liveness: &MemberLiveness,
 ) -> impl Iterator<Item = &'a str> + use<'a> {
-    let is_open = !matches!(liveness, MemberLiveness::Gone);
+    let is_liveness_undecided = !matches!(liveness, MemberLiveness::Gone);
     let all = [
-        readings.process.untrusted_detail().filter(|_| is_open),
+        readings.process.untrusted_detail().filter(|_| is_liveness_undecided),
         readings.data.untrusted_detail(),
-        readings.up.untrusted_detail().filter(|_| is_open),
+        readings.up.untrusted_detail().filter(|_| is_liveness_undecided),
     ];
     all.into_iter().flatten()
 }

@@ -22,16 +22,16 @@ pub(super) enum ConnectionGroup {
 }
 
 /// Groups connections that share a member, so that one sentence can describe each group. Pairs that are listed in both
-/// directions come first, and larger groups before smaller ones. `members` is the cluster's size.
+/// directions come first, and larger groups before smaller ones.
 pub(super) fn group_connections(
     pairs: &BTreeSet<MemberPair>,
-    members: usize,
+    cluster_size: usize,
 ) -> Vec<ConnectionGroup> {
-    if members > 2 && pairs.len() == members * (members - 1) {
+    if cluster_size > 2 && pairs.len() == cluster_size * (cluster_size - 1) {
         return vec![ConnectionGroup::All];
     }
     let is_mutual = |(from, to): &MemberPair| pairs.contains(&(to.clone(), from.clone()));
-    let (mut mutual, mut single): (BTreeSet<MemberPair>, BTreeSet<MemberPair>) =
+    let (mut mutual, mut one_way): (BTreeSet<MemberPair>, BTreeSet<MemberPair>) =
         pairs.iter().cloned().partition(is_mutual);
     let mut groups = Vec::new();
     while let Some((_, hub)) = most_frequent_name(mutual.iter().map(|(from, _)| from)) {
@@ -39,16 +39,16 @@ pub(super) fn group_connections(
         groups.push(ConnectionGroup::Between(hub.clone(), others.collect()));
         mutual.retain(|(from, to)| *from != hub && *to != hub);
     }
-    while let Some((sent, from)) = most_frequent_name(single.iter().map(|(from, _)| from)) {
-        let to = most_frequent_name(single.iter().map(|(_, to)| to))
-            .filter(|(received, _)| *received > sent);
-        let is_of = |pair: &MemberPair| match &to {
-            Some((_, to)) => pair.1 == *to,
-            None => pair.0 == from,
+    while let Some((outgoing, from)) = most_frequent_name(one_way.iter().map(|(from, _)| from)) {
+        let to = most_frequent_name(one_way.iter().map(|(_, to)| to))
+            .filter(|(incoming, _)| *incoming > outgoing);
+        let is_in_group = |(source, target): &MemberPair| match &to {
+            Some((_, to)) => *target == *to,
+            None => *source == from,
         };
-        let (own, rest): (BTreeSet<MemberPair>, _) = single.into_iter().partition(is_of);
-        single = rest;
-        let (from, to): (BTreeSet<_>, BTreeSet<_>) = own.into_iter().unzip();
+        let (group, rest): (BTreeSet<MemberPair>, _) = one_way.into_iter().partition(is_in_group);
+        one_way = rest;
+        let (from, to): (BTreeSet<_>, BTreeSet<_>) = group.into_iter().unzip();
         groups.push(ConnectionGroup::Towards(from.into_iter().collect(), to.into_iter().collect()));
     }
     groups

@@ -32,12 +32,12 @@ pub(super) fn join_names(names: impl IntoIterator<Item = impl ToString>) -> Stri
 /// Formats a clock offset, such as `5m ahead`.
 pub(super) fn format_clock_offset(ahead_ms: i64) -> String {
     let seconds = ahead_ms.unsigned_abs() / 1_000;
-    let exact = match seconds {
+    let precision = match seconds {
         0..600 => 1,
         600..86_400 => 60,
         86_400.. => 3_600,
     };
-    let span = format_duration(Duration::from_secs((seconds + exact / 2) / exact * exact));
+    let span = format_duration(Duration::from_secs((seconds + precision / 2) / precision * precision));
     let side = if ahead_ms < 0 { "behind" } else { "ahead" };
     format!("{span} {side}")
 }
@@ -46,8 +46,8 @@ pub(super) fn format_clock_offset(ahead_ms: i64) -> String {
 fn format_peer_addresses(cluster: &Cluster, names: &[MemberName]) -> String {
     join_names(names.iter().map(|name| {
         let peer = cluster.member(name.as_str()).map_or("?", |member| member.peer.as_str());
-        let place = peer.split_once("://").map_or(peer, |(_, place)| place);
-        format!("{name} ({})", place.trim_end_matches('/'))
+        let address = peer.split_once("://").map_or(peer, |(_, address)| address);
+        format!("{name} ({})", address.trim_end_matches('/'))
     }))
 }
 
@@ -55,14 +55,14 @@ fn do_or_does_not(names: &[MemberName]) -> &'static str {
     if names.len() == 1 { "does not" } else { "do not" }
 }
 
-/// Describes failed connections. `back` means that all of them work in the reverse direction.
+/// Describes failed connections. `is_reverse_open` means that all of them work in the reverse direction.
 pub(super) fn describe_failed_connections(
     cluster: &Cluster,
-    how: PeerConnectFailure,
+    failure: PeerConnectFailure,
     group: &ConnectionGroup,
-    back: bool,
+    is_reverse_open: bool,
 ) -> String {
-    if how == PeerConnectFailure::Unresolved {
+    if failure == PeerConnectFailure::Unresolved {
         return describe_unresolved_hosts(cluster, group);
     }
     let what = match group {
@@ -73,12 +73,12 @@ pub(super) fn describe_failed_connections(
             format_peer_addresses(cluster, others)
         ),
         ConnectionGroup::Towards(from, to) => {
-            let (who, places) = (join_names(from), format_peer_addresses(cluster, to));
-            let back = if back { ", although the reverse direction works" } else { "" };
-            format!("{who} {} reach the peer port of {places}{back}", do_or_does_not(from))
+            let (who, addresses) = (join_names(from), format_peer_addresses(cluster, to));
+            let reverse_note = if is_reverse_open { ", although the reverse direction works" } else { "" };
+            format!("{who} {} reach the peer port of {addresses}{reverse_note}", do_or_does_not(from))
         }
     };
-    let why = match how {
+    let why = match failure {
         PeerConnectFailure::Unresolved | PeerConnectFailure::Dropped => {
             "the connection timed out. A firewall may be dropping packets, or a route may be missing. Check \
              `nft list ruleset`, `iptables -S` and `ip route` on both hosts."
@@ -123,34 +123,34 @@ fn describe_unresolved_hosts(cluster: &Cluster, group: &ConnectionGroup) -> Stri
     )
 }
 
-/// Builds a phrase about a certificate's validity, such as "expired at TIME": `what`, then `link` and the time. Returns
-/// only `what` if the time is unknown.
-pub(super) fn describe_invalid_dates(what: &str, link: &str, at: Option<Time>) -> String {
-    at.map_or_else(|| what.to_owned(), |at| format!("{what} {link} {}", text::time(at)))
+/// Builds a phrase about a certificate's validity, such as "expired at TIME": `problem`, then `time_prefix` and the
+/// time. Returns only `problem` if the time is unknown.
+pub(super) fn describe_invalid_dates(problem: &str, time_prefix: &str, at: Option<Time>) -> String {
+    at.map_or_else(|| problem.to_owned(), |at| format!("{problem} {time_prefix} {}", text::time(at)))
 }
 
-/// Advises renewing the peer certificates of `whose`.
-pub(super) fn advise_renewal(whose: &str, what: &str, files: &[String]) -> String {
+/// Advises renewing the peer certificates of `owners`.
+pub(super) fn advise_renewal(owners: &str, problem: &str, files: &[String]) -> String {
     let files = if files.is_empty() { "it".to_owned() } else { files.join(", ") };
     format!(
-        "The peer certificate of {whose} {what}. Renew {files}. etcd reloads the certificate on the next \
+        "The peer certificate of {owners} {problem}. Renew {files}. etcd reloads the certificate on the next \
          connection, without a restart."
     )
 }
 
 /// Describes a skewed clock that makes a host reject valid certificates.
-pub(super) fn describe_harmful_skew(host: &str, ahead_ms: i64, whose: &str) -> String {
+pub(super) fn describe_harmful_skew(host: &str, ahead_ms: i64, owners: &str) -> String {
     format!(
-        "The clock of {host} is {}, so that host rejects the valid peer certificate of {whose}. Correct the clock \
+        "The clock of {host} is {}, so that host rejects the valid peer certificate of {owners}. Correct the clock \
          with `timedatectl` or `chronyc makestep`.",
         format_clock_offset(ahead_ms)
     )
 }
 
 /// Describes a skewed clock that does not prevent an election.
-pub(super) fn describe_harmless_skew(whose: &str, ahead_ms: i64) -> String {
+pub(super) fn describe_harmless_skew(machine: &str, ahead_ms: i64) -> String {
     format!(
-        "The clock of {whose} is {}. This does not prevent an election, but affects certificate checks and log \
+        "The clock of {machine} is {}. This does not prevent an election, but affects certificate checks and log \
          timestamps.",
         format_clock_offset(ahead_ms)
     )
@@ -193,7 +193,7 @@ pub(super) fn describe_untrusted_issuer(group: &ConnectionGroup) -> String {
 
 /// Describes certificates that are rejected without a reason.
 pub(super) fn describe_unexplained_rejection(group: &ConnectionGroup) -> String {
-    let (who, whose) = match group {
+    let (rejecters, owners) = match group {
         ConnectionGroup::All => ("every member".to_owned(), "every other member".to_owned()),
         ConnectionGroup::Between(one, others) => {
             (format!("{one}, and vice versa"), join_names(others))
@@ -201,8 +201,8 @@ pub(super) fn describe_unexplained_rejection(group: &ConnectionGroup) -> String 
         ConnectionGroup::Towards(from, to) => (join_names(from), join_names(to)),
     };
     format!(
-        "The peer certificate of {whose} is rejected by {who}. Search the etcd log for \"rejected connection\" to see \
-         why. Usually the certificate does not include the connection's source address, lacks extendedKeyUsage \
+        "The peer certificate of {owners} is rejected by {rejecters}. Search the etcd log for \"rejected connection\" \
+         to see why. Usually the certificate does not include the connection's source address, lacks extendedKeyUsage \
          clientAuth, or does not match --peer-cert-allowed-cn."
     )
 }

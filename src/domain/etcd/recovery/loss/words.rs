@@ -35,7 +35,7 @@ impl Loss {
 
     /// Names the learners and the backup that still hold the writes, and keys that revisions do not count.
     fn describe_other_data(&self) -> String {
-        let all = self.ahead.iter().map(|(name, revision)| {
+        let learners = self.ahead.iter().map(|(name, revision)| {
             format!(
                 "; learner {name} holds revision {revision}: to keep those writes, run `etcdctl snapshot save` \
                  against it first and restore the cluster from that snapshot manually"
@@ -48,7 +48,7 @@ impl Loss {
             "; all v2 keys are lost too, unless etcd-force-new-cluster keeps the survivor's"
                 .to_owned()
         });
-        all.chain(backup).chain(v2_keys).collect()
+        learners.chain(backup).chain(v2_keys).collect()
     }
 
     /// The time window whose writes may be missing.
