@@ -78,10 +78,10 @@ impl CellDraft {
 
     /// The open runs that are not parked, the most important first.
     pub(super) fn active_run_ids(&self) -> Vec<RunId> {
-        let first = self.cell.state.open_run().map(|run| run.id);
+        let most_important = self.cell.state.open_run().map(|run| run.id);
         let mut ids: Vec<RunId> =
             self.cell.state.open_runs().filter(|run| run.is_active()).map(|run| run.id).collect();
-        ids.sort_by_key(|id| Some(*id) != first);
+        ids.sort_by_key(|id| Some(*id) != most_important);
         ids
     }
 
@@ -109,7 +109,7 @@ impl CellDraft {
                 self.executor(answer.key.run).apply_call_result(answer);
                 self.observer().keep_hash_comparison(&answer.key);
             }
-            Input::Reconciled => self.cell.probes.is_reconciling = false,
+            Input::Reconciled => self.cell.probes.is_fetching_alerts = false,
             Input::SilencesRead(reading) => self.cell.adopt_silences(reading),
             Input::Examined(found) => self.observer().apply_preflight_results(found),
             Input::MonitoringSurveyed(survey) => self.observer().apply_monitoring_survey(survey),
@@ -132,8 +132,8 @@ impl CellDraft {
                 self.observer().restore_hash_comparison();
                 self.apply_offline_config_changes();
             }
-            Input::Compacted(rested) => {
-                self.cell.state.replace_with_summaries(&rested.incidents, &rested.runs);
+            Input::Compacted(summarized) => {
+                self.cell.state.replace_with_summaries(&summarized.incidents, &summarized.runs);
             }
             Input::Sweep(before) => {
                 let (incidents, runs) = self.cell.state.prune_ended_before(*before);
@@ -149,8 +149,8 @@ impl CellDraft {
 
     /// Adds a record and applies it to the cell's state. If a run stops working, the queue is served again at once.
     pub(super) fn apply_record(&mut self, record: Record) {
-        let legal = self.cell.state.apply(&record, self.now);
-        legal.expect("a cell only writes down what can happen");
+        let applied = self.cell.state.apply(&record, self.now);
+        applied.expect("a cell only writes down what can happen");
         if let Record::Run(RunRecord { run, .. }) = &record
             && let Some(run) = self.cell.state.runs.get(run)
             && (run.finished.is_some() || run.waits_for_operator())

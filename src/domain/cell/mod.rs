@@ -104,9 +104,9 @@ pub struct Cell {
     /// Whether quorate is shutting down. The open runs then stop advancing.
     pub is_stopping: bool,
     /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
-    completed_entry: Option<Arc<Cluster>>,
-    /// The variable `cluster`, and the entry that it was built from. Every decision reads it, so it is kept
-    /// while an incident is open.
+    inventory_with_discovered: Option<Arc<Cluster>>,
+    /// The inventory entry, and the expression variable `cluster` that was built from it. Every decision reads that
+    /// variable, so it is kept while an incident is open.
     cached_cluster_variable: Option<(Arc<Cluster>, Value)>,
     /// See [`Input::Skew`].
     skew: i64,
@@ -160,7 +160,7 @@ pub struct ProbeState {
     /// The timestamp of the version of `last_known` that was last written to the store.
     stored_at: Option<Time>,
     /// The time after which no majority could write, and the highest revision that Prometheus scraped before then.
-    pub scraped: Option<(Time, i64)>,
+    pub prometheus_revision: Option<(Time, i64)>,
     /// The etcd tools on the hosts, or why they are unusable. `None` until they are checked.
     pub tools: Option<Result<Toolsets, String>>,
     /// Members that answer with a different cluster ID than the expected one, and the ID that each reports.
@@ -172,7 +172,7 @@ pub struct ProbeState {
     /// When a probe last found a voter stopped that the previous probe had not found stopped.
     voter_stopped_at: Option<Time>,
     /// When a probe was last asked to hash the keys, and the last known revision at that time.
-    hashed: Option<(Time, i64)>,
+    last_hash_request: Option<(Time, i64)>,
     /// The voters whose hashes differed from the majority at the last comparison.
     divergent: Box<[EtcdId]>,
     /// The warnings from the last full probe.
@@ -189,10 +189,12 @@ pub struct ProbeState {
     /// How many consecutive probes have shown a reason to cancel the most important open run.
     pub cancel_streak: u32,
     /// Since when every probe has shown that the cluster has no quorum.
+    #[deprecated(note = "RENAME without_quorum_since")]
     without_quorum: Option<Time>,
     /// When each current problem was first seen.
     onsets: problems::Onsets,
     /// Why the last probe returned no result, if so.
+    #[deprecated(note = "RENAME last_error")]
     pub failed: Option<String>,
     /// When the etcd probe in flight was requested.
     probe_requested_at: Option<Time>,
@@ -205,7 +207,9 @@ pub struct ProbeState {
     /// When the next probe of all sources, and not just the client ports, is due.
     full_due: Time,
     /// Whether a query of the Alertmanager is in flight.
-    is_reconciling: bool,
+    is_fetching_alerts: bool,
+    /// When the alerts are next fetched from the Alertmanager.
+    #[deprecated(note = "RENAME alert_fetch_due")]
     reconcile_due: Time,
     /// The last failure to read the silences, unless they have been read since.
     unreadable_silences: Option<UnreadableSilences>,
@@ -214,8 +218,9 @@ pub struct ProbeState {
     /// Whether a run's files are being removed.
     is_removing_files: bool,
     /// The runs whose marks are being removed.
-    unmarking: BTreeSet<RunId>,
+    runs_removing_marks: BTreeSet<RunId>,
     /// The attestations that a node is off, each until the run that it is for requests approval.
+    #[deprecated(note = "RENAME pending_off_attestations")]
     attested_runs: BTreeMap<RunId, crate::base::attribution::Attribution>,
     /// The state of the preflight checks.
     pub preflight: PreflightState,
@@ -259,7 +264,7 @@ impl Cell {
             observation: None,
             stored_at: None,
             last_known: last_known.map(Arc::new),
-            scraped: None,
+            prometheus_revision: None,
             tools: None,
             foreign: BTreeMap::new(),
             reported_as_replaced: BTreeSet::new(),
@@ -278,14 +283,14 @@ impl Cell {
             voters_changed_at: Time::default(),
             probe_due: now,
             full_due: now,
-            is_reconciling: false,
+            is_fetching_alerts: false,
             reconcile_due: now,
             unreadable_silences: None,
-            hashed: None,
+            last_hash_request: None,
             divergent: Box::default(),
             is_verifying_data: false,
             is_removing_files: false,
-            unmarking: BTreeSet::new(),
+            runs_removing_marks: BTreeSet::new(),
             attested_runs: BTreeMap::new(),
             preflight: PreflightState::default(),
             nodes: NodeProbeState::default(),
@@ -293,7 +298,7 @@ impl Cell {
             waiting_for_current: Vec::new(),
             waiting_for_next: Vec::new(),
         };
-        probes.stored_at = probes.last_known.as_ref().map(|row| row.at);
+        probes.stored_at = probes.last_known.as_ref().map(|stored| stored.at);
         let mut cell = Self {
             setup,
             state,
@@ -303,7 +308,7 @@ impl Cell {
             in_flight: InFlightWork::default(),
             wake_at: Some(now),
             is_stopping: false,
-            completed_entry: None,
+            inventory_with_discovered: None,
             cached_cluster_variable: None,
             skew: 0,
             subjects_limit: CardinalityLimit::default(),
@@ -320,13 +325,13 @@ impl Cell {
     /// Applies the inputs in order, then does the work that is due. Pure: the same cell, inputs and time give the same
     /// result.
     pub fn step(&self, inputs: &[Input], now: Time) -> CellTransition {
-        let is_deciding = self.state.open_incidents().next().is_some();
-        self.clone_with_cache(is_deciding).step_with(inputs, now, CellDraft::advance_open_runs)
+        let has_open_incident = self.state.open_incidents().next().is_some();
+        self.clone_with_cache(has_open_incident).step_with(inputs, now, CellDraft::advance_open_runs)
     }
 
-    fn clone_with_cache(&self, is_cached: bool) -> Self {
-        let entry = || (Arc::clone(self.inventory()), respond::variables::cluster_variable(self));
-        Self { cached_cluster_variable: is_cached.then(entry), ..self.clone() }
+    fn clone_with_cache(&self, caches_cluster_variable: bool) -> Self {
+        let cluster_variable = || (Arc::clone(self.inventory()), respond::variables::cluster_variable(self));
+        Self { cached_cluster_variable: caches_cluster_variable.then(cluster_variable), ..self.clone() }
     }
 
     fn step_with(
@@ -354,7 +359,7 @@ impl Cell {
 
     /// The cluster's inventory entry, including any discovered members.
     pub fn inventory(&self) -> &Arc<Cluster> {
-        self.completed_entry.as_ref().unwrap_or(&self.setup.cluster)
+        self.inventory_with_discovered.as_ref().unwrap_or(&self.setup.cluster)
     }
 
     /// A loaded response.
@@ -367,7 +372,7 @@ impl Cell {
         VerdictContext {
             last_known: self.probes.last_known.as_deref(),
             writes: WriteHints {
-                prometheus: self.probes.scraped.map(|(_, revision)| revision),
+                prometheus: self.probes.prometheus_revision.map(|(_, revision)| revision),
                 backup: None,
                 per_s_max: self.inventory().etcd.write_rate_max,
             },
@@ -384,10 +389,10 @@ impl Cell {
     /// The ID of the cluster that the last recovery built, if no probe has read it since. An abandoned run can leave
     /// such a cluster behind, and its revision may be lower than the last known one.
     fn unprobed_rebuilt_cluster_id(&self) -> Option<EtcdId> {
-        let row = self.probes.last_known.as_deref()?;
+        let last_known = self.probes.last_known.as_deref()?;
         let built = |loss: &LossRecord| self.state.runs.get(&loss.run)?.built;
         let last = self.state.rebuild_losses().filter_map(built).next_back();
-        last.filter(|_| row.epoch.recoveries < self.state.recovery_count())
+        last.filter(|_| last_known.epoch.recoveries < self.state.recovery_count())
     }
 
     /// The members that an open run has taken down, with their earlier readings.

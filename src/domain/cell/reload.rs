@@ -38,24 +38,24 @@ impl ProbeState {
     pub(super) fn adopt_probe_config(&mut self, cluster: &Cluster) {
         self.early_probes_left = EARLY_PROBES_MAX;
         self.config_hashes = Arc::new(probe_config_hashes(cluster));
-        if let Some(row) = &mut self.last_known {
-            Arc::make_mut(row).split_combined_hashes(cluster, &self.config_hashes);
+        if let Some(last_known) = &mut self.last_known {
+            Arc::make_mut(last_known).split_combined_hashes(cluster, &self.config_hashes);
             // A check's failures are trusted only after it has seen its member serving, which cannot happen while the
             // member is down. So keep the state from before the change in `trust_before_change`, to restore that trust if the
             // inventory entry is reverted.
-            let earned = self
+            let earlier_trust = self
                 .trust_before_change
                 .take()
-                .filter(|earned| earned.voters.began == row.voters.began);
-            let mut earned = earned.unwrap_or_else(|| row.clone());
-            Arc::make_mut(&mut earned)
+                .filter(|earlier_trust| earlier_trust.voters.began == last_known.voters.began);
+            let mut earlier_trust = earlier_trust.unwrap_or_else(|| last_known.clone());
+            Arc::make_mut(&mut earlier_trust)
                 .rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
-            let row = Arc::make_mut(row);
-            row.rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
-            row.retain_trust(&self.config_hashes, &earned);
-            row.config_hashes.clone_from(&self.config_hashes);
+            let last_known = Arc::make_mut(last_known);
+            last_known.rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
+            last_known.retain_trust(&self.config_hashes, &earlier_trust);
+            last_known.config_hashes.clone_from(&self.config_hashes);
             self.trust_before_change =
-                Some(earned).filter(|earned| earned.config_hashes != self.config_hashes);
+                Some(earlier_trust).filter(|earlier_trust| earlier_trust.config_hashes != self.config_hashes);
         }
     }
 }
@@ -92,7 +92,7 @@ impl CellDraft {
 
     pub(super) fn reload(&mut self, setup: Arc<CellConfig>) {
         let before = std::mem::replace(&mut self.cell.setup, setup);
-        let rules = |id: IncidentId, draft: &Self| {
+        let old_and_new_response = |id: IncidentId, draft: &Self| {
             let incident = draft.incident(id)?;
             let name = incident.subject.response.as_str();
             let old = before.rules.responses.get(name);
@@ -100,7 +100,7 @@ impl CellDraft {
             Some((old.cloned(), new.cloned()))
         };
         for id in self.incident_handler().open_incident_ids() {
-            if let Some((Some(old), Some(new))) = rules(id, self)
+            if let Some((Some(old), Some(new))) = old_and_new_response(id, self)
                 && (old.grace != new.grace
                     || old.confirm.source() != new.confirm.source()
                     || old.queries != new.queries)
@@ -110,8 +110,8 @@ impl CellDraft {
             }
         }
         let setup = &self.cell.setup;
-        let is_same = Arc::ptr_eq(&before.cluster, &setup.cluster);
-        if !is_same || before.is_retired != setup.is_retired {
+        let is_same_inventory_entry = Arc::ptr_eq(&before.cluster, &setup.cluster);
+        if !is_same_inventory_entry || before.is_retired != setup.is_retired {
             self.cell.probes.discard_results(self.now);
             self.cell.probes.reconcile_due = self.now;
             self.cell.polls = QueryPolls::new_sync();
@@ -139,12 +139,12 @@ impl CellDraft {
     /// Parks the affected runs after their cluster's inventory entry has changed. A run could otherwise look for its
     /// changes, and roll them back, on the wrong hosts or paths.
     fn park_runs_after_inventory_change(&mut self, is_affected: impl Fn(&Run) -> bool) {
-        let is_given_up = |run: &Run| run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
+        let is_abandoned = |run: &Run| run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
         let runs = self
             .cell
             .state
             .open_runs()
-            .filter(|run| run.is_active() && !is_given_up(run) && is_affected(run));
+            .filter(|run| run.is_active() && !is_abandoned(run) && is_affected(run));
         for run in runs.cloned().collect::<Vec<_>>() {
             self.park_run_after_inventory_change(&run);
         }
@@ -174,8 +174,8 @@ impl CellDraft {
         if setup.cluster.alertmanager.is_some() {
             signals.silences.clone_from(&before.silences);
         }
-        let ours = before.alerts().filter(|alert| setup.cluster.matches.matches(&alert.labels));
-        for alert in ours {
+        let cluster_alerts = before.alerts().filter(|alert| setup.cluster.matches.matches(&alert.labels));
+        for alert in cluster_alerts {
             signals.index_alert(&setup.cluster.name, &setup.rules.responses, alert, self.now);
         }
         self.cell.signals = signals;

@@ -40,7 +40,7 @@ impl Cell {
     /// Like [`Cell::step`], but every run succeeds as it starts, without approval and without executing a step. Closed
     /// incidents and their runs are dropped, so only the records show them.
     pub fn step_without_acting(&self, inputs: &[Input], now: Time) -> CellTransition {
-        let cell = self.clone_with_cache(true);
+        let cell = self.clone_with_cache(/* caches_cluster_variable */ true);
         let mut step = cell.step_with(inputs, now, CellDraft::assume_runs_succeed);
         let state = &mut step.next.state;
         for record in &step.records {
@@ -84,13 +84,13 @@ impl Cell {
     ) -> Option<Self> {
         let incident = self.state.open_incident_for(subject)?;
         let response = self.response(subject.response.as_str())?;
-        let standing = incident.decision.as_ref()?;
-        let reason = Reason::parse(standing.reason.as_deref()?)?;
+        let current_decision = incident.decision.as_ref()?;
+        let reason = Reason::parse(current_decision.reason.as_deref()?)?;
         if !response.about.uses_custom_evidence() || !SELF_CONTAINED_REASONS.contains(&reason) {
             return None;
         }
-        let end = standing.until.map_or(period.end, |until| until.min(period.end));
-        let (confirms, mut samples) =
+        let end = current_decision.until.map_or(period.end, |until| until.min(period.end));
+        let (is_confirmed, mut samples) =
             self.quiet_samples(incident, response, period.start..end, results)?;
         // Time alone can change a decision, as when an attempt leaves its window. So check the last sample in full.
         while let Some((sample, streaks)) = samples.pop() {
@@ -100,7 +100,7 @@ impl Cell {
             later.streaks.insert_mut(incident.id, streaks);
             let (_, decision) = decision_with_conflict(None, &later, incident.id, response, at);
             if decision.reason == Some(reason)
-                && later.is_fault_confirmed(response, subject, None, at) == confirms
+                && later.is_fault_confirmed(response, subject, None, at) == is_confirmed
             {
                 return Some(later);
             }
@@ -122,14 +122,14 @@ impl Cell {
         let (mut at, mut results) = (poll.due, Arc::clone(&poll.last.as_ref()?.results));
         let signals = subject_signals(self, subject, response, now);
         let mut bindings = response_bindings(self, subject, &signals, now);
-        let evaluate = |known: &Bindings| {
-            let rung = response.first_eligible_rung(incident.rung..response.ladder.len(), known);
-            (response.evaluate_confirm(known).ok(), rung.map(|(index, _)| index))
+        let evaluate = |variables: &Bindings| {
+            let rung = response.first_eligible_rung(incident.rung..response.ladder.len(), variables);
+            (response.evaluate_confirm(variables).ok(), rung.map(|(index, _)| index))
         };
         let completeness = |streaks: &Streaks, at: Time| {
             (streaks.confirming.is_complete(at, grace), streaks.healthy.is_complete(at, grace))
         };
-        let (confirms, rung) = evaluate(&bindings);
+        let (is_confirmed, rung) = evaluate(&bindings);
         let healthy = self.is_response_subject_healthy(response, subject, now);
         let mut streaks = self.streaks_of(incident.id);
         let (was_complete, mut samples) = (completeness(&streaks, now), Vec::new());
@@ -141,18 +141,18 @@ impl Cell {
             if values.iter().ne(results.iter().map(|(_, last)| last)) {
                 results = results.iter().map(|(query, _)| query.clone()).zip(values).collect();
                 bindings.values.insert("queries".into(), queries_variable(&results));
-                if evaluate(&bindings) != (confirms, rung) {
+                if evaluate(&bindings) != (is_confirmed, rung) {
                     break;
                 }
             }
-            streaks.sample(confirms, healthy, at, grace);
+            streaks.sample(is_confirmed, healthy, at, grace);
             if completeness(&streaks, at) != was_complete {
                 break;
             }
             samples.push((QuerySample { at, results: Arc::clone(&results) }, streaks));
             at = at.after(grace.max_gap / 2);
         }
-        Some((confirms == Some(true), samples))
+        Some((is_confirmed == Some(true), samples))
     }
 }
 

@@ -13,9 +13,9 @@ use crate::{
 impl Cell {
     /// When the run of the newest backup started, whether or not its upload succeeded.
     pub fn newest_backup_at(&self) -> Option<Time> {
-        let newest = |last: &PlaybookRunHistory| {
-            let pending = last.pending_upload.as_ref().map(|upload| run_start(upload.backup));
-            last.measurements.backup_bytes.and(last.succeeded_at).max(pending)
+        let newest = |history: &PlaybookRunHistory| {
+            let pending = history.pending_upload.as_ref().map(|upload| run_start(upload.backup));
+            history.measurements.backup_bytes.and(history.succeeded_at).max(pending)
         };
         self.state.routines.values().filter_map(newest).max()
     }
@@ -30,13 +30,13 @@ impl Cell {
                 text::time(at)
             )
         };
-        let none = || {
+        let no_backup_warning = || {
             format!(
                 "quorate has no record of a backup. Take one with `quorate run etcd-backup --cluster {} --reason '…'`.",
                 self.name()
             )
         };
-        self.inventory().has_etcd().then(|| self.newest_backup_at().map(age).ok_or_else(none))
+        self.inventory().has_etcd().then(|| self.newest_backup_at().map(age).ok_or_else(no_backup_warning))
     }
 
     /// Gives an action that deletes backups the inputs of [`Retention`](crate::etcd::retention::Retention) that only
@@ -49,9 +49,9 @@ impl Cell {
         }
         // Operators may still need the backup before a rebuild to find lost writes.
         let losses = self.state.losses.values().filter(|loss| loss.needs_acknowledgement());
-        let lost = losses.map(|loss| loss.run).filter(|run| !run.0.is_nil());
-        let watched = self.state.follow_ups.iter().filter(|one| one.kind.is_of_etcd());
-        let rebuilds = lost.chain(watched.map(|one| one.run));
+        let runs_with_loss = losses.map(|loss| loss.run).filter(|run| !run.0.is_nil());
+        let etcd_follow_ups = self.state.follow_ups.iter().filter(|one| one.kind.is_of_etcd());
+        let rebuilds = runs_with_loss.chain(etcd_follow_ups.map(|one| one.run));
         let rebuilds: Vec<_> = rebuilds.map(|run| Value::str(run.to_string())).collect();
         let pins = self.state.backup_pins(now);
         let pins: Vec<_> = pins.into_iter().map(|at| Value::Time(at.0)).collect();

@@ -72,11 +72,11 @@ impl RunCleaner<'_> {
 
     /// Requests another comparison of the members' data, unless one is in flight.
     fn start_data_comparison(&mut self, follow_up: FollowUp) {
-        let Some(proof) = self.draft.cell.setup.catalogue.values().find(|spec| spec.verifies_data)
+        let Some(comparison) = self.draft.cell.setup.catalogue.values().find(|spec| spec.verifies_data)
         else {
             return;
         };
-        let action = proof.name.to_owned();
+        let action = comparison.name.to_owned();
         if std::mem::replace(&mut self.draft.cell.probes.is_verifying_data, true) {
             return;
         }
@@ -90,38 +90,38 @@ impl RunCleaner<'_> {
         self.draft.effects.push(Effect::Prove(follow_up, call));
     }
 
-    /// Records the result of comparing the members' data. A comparison that fails is repeated at every probe, so the
-    /// warning clears once the data is equal again.
+    /// Records the result of comparing the members' data, which is `None` if they could not be compared. A comparison
+    /// that fails is repeated at every probe, so the warning clears once the data is equal again.
     pub(in crate::cell) fn record_data_comparison(
         &mut self,
         follow_up: &FollowUp,
-        equal: Option<bool>,
+        is_data_equal: Option<bool>,
     ) {
         self.draft.cell.probes.is_verifying_data = false;
         let (run, kind) = (follow_up.run, follow_up.kind);
-        let late = self.draft.now >= follow_up.until;
-        let (is_well, text) = match equal {
+        let is_overdue = self.draft.now >= follow_up.until;
+        let (is_healthy, text) = match is_data_equal {
             Some(true) => (true, "All members still have the same data."),
             Some(false) => {
                 let text = "The members no longer have the same data. Stop the clients, and compare the members with \
                      `etcdctl endpoint hashkv`.";
                 (false, text)
             }
-            None if late => {
+            None if is_overdue => {
                 let text = "The members could not be compared again. Compare them with `etcdctl endpoint hashkv`.";
                 (false, text)
             }
             None => return, // Inconclusive: retry after the next probe.
         };
-        let known = self.draft.cell.state.findings.get(&(run, kind));
-        if !is_well && known.is_some_and(|known| known.text == text) {
+        let last_report = self.draft.cell.state.findings.get(&(run, kind));
+        if !is_healthy && last_report.is_some_and(|last_report| last_report.text == text) {
             return;
         }
         let report = FollowUpReport {
             run,
             kind,
-            is_healthy: is_well,
-            ended: is_well,
+            is_healthy,
+            ended: is_healthy,
             text: text.to_owned(),
         };
         self.draft.apply_record(Record::FollowUpReported(report));
@@ -132,44 +132,45 @@ impl RunCleaner<'_> {
     fn returned_old_members_report(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let key = (follow_up.run, follow_up.kind);
         let foreign = &self.draft.cell.probes.foreign;
-        let set =
+        let quorum_read =
             self.draft.cell.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
-        let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
-        let replaced =
-            self.draft.cell.probes.last_known.as_ref().and_then(|row| row.rebuilt_from());
-        let are_old = foreign.values().all(|id| Some(*id) == replaced);
+        let rebuilt_has_leader = quorum_read.is_some_and(|quorum_read| quorum_read.cluster_id == follow_up.cluster_id);
+        let replaced_cluster_id =
+            self.draft.cell.probes.last_known.as_ref().and_then(|last_known| last_known.rebuilt_from());
+        let are_old = foreign.values().all(|id| Some(*id) == replaced_cluster_id);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted_members(follow_up.cluster_id)).collect();
-        let found = (!foreign.is_empty()).then(|| {
-            let (names, ours) = (foreign.join(", "), follow_up.cluster_id);
-            if leads && are_old {
+        let warning = (!foreign.is_empty()).then(|| {
+            let (names, rebuilt_id) = (foreign.join(", "), follow_up.cluster_id);
+            if rebuilt_has_leader && are_old {
                 format!(
-                    "Old members are back with their old data: {names}. The rebuilt cluster {ours} is not affected. \
-                     Stop them, then move their data aside. Keep that data, because it may contain the lost writes."
+                    "Old members are back with their old data: {names}. The rebuilt cluster {rebuilt_id} is not \
+                     affected. Stop them, then move their data aside. Keep that data, because it may contain the \
+                     lost writes."
                 )
             } else {
-                let doubt = if leads {
+                let doubt = if rebuilt_has_leader {
                     "Not all of them belong to the cluster that it replaced"
                 } else {
                     "The rebuilt cluster has no leader"
                 };
                 format!(
-                    "Members that do not belong to the rebuilt cluster {ours} are answering: {names}. {doubt}. Find \
-                     out which cluster the clients use before you stop anything."
+                    "Members that do not belong to the rebuilt cluster {rebuilt_id} are answering: {names}. {doubt}. \
+                     Find out which cluster the clients use before you stop anything."
                 )
             }
         });
-        let ended = self.draft.now >= follow_up.until && found.is_none();
-        let known = self.draft.cell.state.findings.get(&key).map(|report| report.text.clone());
-        if found == known && !ended {
+        let ended = self.draft.now >= follow_up.until && warning.is_none();
+        let last_warning = self.draft.cell.state.findings.get(&key).map(|report| report.text.clone());
+        if warning == last_warning && !ended {
             return None;
         }
-        let is_well = found.is_none();
-        let text = found.unwrap_or_else(|| "No old member answers.".into());
+        let is_healthy = warning.is_none();
+        let text = warning.unwrap_or_else(|| "No old member answers.".into());
         Some(FollowUpReport {
             run: follow_up.run,
             kind: follow_up.kind,
-            is_healthy: is_well,
+            is_healthy,
             ended,
             text,
         })
@@ -178,21 +179,21 @@ impl RunCleaner<'_> {
     /// The members that answer with this cluster's ID but are not in its member list. If a rebuild kept the cluster ID,
     /// this is the only way to recognise members of the old cluster.
     fn unlisted_members(&self, cluster: EtcdId) -> Vec<String> {
-        let changes = self.draft.cell.state.control_plane_run().is_some_and(Run::is_active);
+        let is_run_active = self.draft.cell.state.control_plane_run().is_some_and(Run::is_active);
         let probe = self
             .draft
             .cell
             .last_observation()
-            .filter(|probe| probe.judgement.voters_current && !changes);
+            .filter(|probe| probe.judgement.voters_current && !is_run_active);
         let list = probe.and_then(|probe| Some((probe, probe.evidence.voters.as_ref()?)));
-        let Some((probe, set)) = list.filter(|(_, set)| set.cluster_id == cluster) else {
+        let Some((probe, quorum_read)) = list.filter(|(_, quorum_read)| quorum_read.cluster_id == cluster) else {
             return Vec::new();
         };
-        let is_listed = |id: EtcdId| set.members.values().any(|listed| listed.id == id);
-        let answers = probe.evidence.members.iter();
-        let answers = answers.filter_map(|(name, row)| Some((name, row.client.value()?)));
-        let old = answers
+        let is_listed = |id: EtcdId| quorum_read.members.values().any(|listed| listed.id == id);
+        let statuses = probe.evidence.members.iter();
+        let statuses = statuses.filter_map(|(name, readings)| Some((name, readings.client.value()?)));
+        let unlisted = statuses
             .filter(|(_, status)| status.cluster_id == cluster && !is_listed(status.member_id));
-        old.map(|(name, status)| format!("{name} (member {})", status.member_id)).collect()
+        unlisted.map(|(name, status)| format!("{name} (member {})", status.member_id)).collect()
     }
 }

@@ -39,12 +39,12 @@ impl Cell {
         (key, entry): &(EntryKey, &CleanupEntry),
         now: Time,
     ) -> Option<Call> {
-        let StepKind::Action(marks) = &run.plan.step(&key.step)?.kind else { return None };
-        let spec = self.setup.catalogue.get(marks.action.as_str())?;
-        let is_wanted = entry.when.is_none() || run.entries.get(key).is_some_and(|row| row.started);
+        let StepKind::Action(marking_call) = &run.plan.step(&key.step)?.kind else { return None };
+        let spec = self.setup.catalogue.get(marking_call.action.as_str())?;
+        let is_needed = entry.when.is_none() || run.entries.get(key).is_some_and(|entry_run| entry_run.started);
         let is_mark = spec.changes == ChangeScope::Nodes
             || (spec.stateless && key.list == CleanupList::Finally);
-        if !is_mark || spec.undo != Some(&entry.call.action) || !is_wanted {
+        if !is_mark || spec.undo != Some(&entry.call.action) || !is_needed {
             return None;
         }
         let mut values = values::variables_in_scope(run, &key.step.scope());
@@ -61,13 +61,13 @@ impl Cell {
         parking::pending_cleanup_entries(run)
             .iter()
             .rev()
-            .filter_map(|left| self.mark_removal_call(run, left, now))
+            .filter_map(|entry| self.mark_removal_call(run, entry, now))
             .collect()
     }
 
     /// Whether a run has been parked for `PARKED_MAX` and can be ended without an operator. That is safe only if all of
     /// its unfinished work (pending cleanup, and steps with unknown outcomes) concerns stateless services or the
-    /// removal of cordons, taints and pauses, and it has left no machine off.
+    /// removal of cordons, taints and pauses, and it has left no machine off. A scheduled run always qualifies.
     pub(in crate::cell) fn is_parked_needlessly(&self, run: &Run, now: Time) -> bool {
         if run.parked.as_ref().is_none_or(|parked| now.since(parked.at) < PARKED_MAX) {
             return false;
@@ -75,24 +75,24 @@ impl Cell {
         if run.plan.is_routine() {
             return true; // A scheduled run leaves nothing that an operator must undo.
         }
-        let doubted =
-            run.steps.iter().filter(|(_, row)| matches!(row.stage, StepStatus::Doubted { .. }));
-        let doubted: Vec<_> = doubted.filter_map(|(path, _)| run.plan.step(path)).collect();
-        let left = parking::pending_cleanup_entries(run);
-        let is_silent =
+        let steps_in_doubt =
+            run.steps.iter().filter(|(_, step_run)| matches!(step_run.stage, StepStatus::Doubted { .. }));
+        let steps_in_doubt: Vec<_> = steps_in_doubt.filter_map(|(path, _)| run.plan.step(path)).collect();
+        let pending_cleanup = parking::pending_cleanup_entries(run);
+        let is_api_unresponsive =
             self.last_nodes_observation().is_some_and(|seen| !seen.servers.is_answering());
-        let is_stuck = !doubted.is_empty()
-            || run.entries.values().any(|row| row.stage.is_broken())
-            || (is_silent && !left.is_empty());
+        let is_stuck = !steps_in_doubt.is_empty()
+            || run.entries.values().any(|step_run| step_run.stage.is_broken())
+            || (is_api_unresponsive && !pending_cleanup.is_empty());
         is_stuck
             && !ActionHistory::of(run, &self.setup.catalogue).may_have_left_host_off()
             && !self.is_paused_or_in_maintenance(now)
             && run.plan.destroys == DestructionLevel::Nothing
-            && doubted
+            && steps_in_doubt
                 .iter()
                 .all(|step| matches!(&step.kind, StepKind::Action(call) if call.traits.stateless))
-            && left.iter().all(|one| {
-                one.1.call.traits.stateless || self.mark_removal_call(run, one, now).is_some()
+            && pending_cleanup.iter().all(|pending @ (_, entry)| {
+                entry.call.traits.stateless || self.mark_removal_call(run, pending, now).is_some()
             })
     }
 }
@@ -100,8 +100,8 @@ impl Cell {
 impl RunCleaner<'_> {
     /// Schedules a follow-up if a run ends without having removed its cordons, taints or pauses.
     pub(in crate::cell) fn schedule_mark_removal(&mut self, run: &Run) {
-        let left = self.draft.cell.pending_mark_removals(run, self.draft.now);
-        if run.unwind.is_none() || left.is_empty() {
+        let removals = self.draft.cell.pending_mark_removals(run, self.draft.now);
+        if run.unwind.is_none() || removals.is_empty() {
             return;
         }
         let (run, kind, now) = (run.id, FollowUpKind::Marks, self.draft.now);
@@ -113,11 +113,11 @@ impl RunCleaner<'_> {
             until: now,
             cluster_id,
         }));
-        let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
+        let removals: Vec<String> = removals.into_iter().map(|call| call.action).collect();
         let text = format!(
             "{} ended without completing {}. quorate retries until that succeeds. See the log for the cause.",
             run.short(),
-            text::list(left)
+            text::list(removals)
         );
         let report = FollowUpReport { run, kind, is_healthy: false, ended: false, text };
         self.draft.apply_record(Record::FollowUpReported(report));
@@ -151,13 +151,13 @@ impl RunCleaner<'_> {
             spec.is_some_and(|spec| !spec.permissions.is_empty())
         };
         calls.sort_by_key(needs_api); // API calls go last, because a hung API server uses up the whole timeout.
-        let answers = self
+        let is_api_answering = self
             .draft
             .cell
             .last_nodes_observation()
             .is_some_and(|seen| seen.servers.is_answering());
-        if (answers || !calls.iter().all(needs_api))
-            && self.draft.cell.probes.unmarking.insert(follow_up.run)
+        if (is_api_answering || !calls.iter().all(needs_api))
+            && self.draft.cell.probes.runs_removing_marks.insert(follow_up.run)
         {
             self.draft.effects.push(Effect::Unmark(follow_up, calls));
         }
@@ -167,7 +167,7 @@ impl RunCleaner<'_> {
     /// after the next probe.
     pub(in crate::cell) fn record_mark_removal(&mut self, follow_up: &FollowUp, is_done: bool) {
         let (run, kind) = (follow_up.run, follow_up.kind);
-        self.draft.cell.probes.unmarking.remove(&run);
+        self.draft.cell.probes.runs_removing_marks.remove(&run);
         if is_done {
             let text = if kind == FollowUpKind::ReturnToService {
                 format!("The node that {} repaired is back in service.", run.short())

@@ -67,7 +67,7 @@ impl Cell {
         run: RunId,
         kept: &'k RetainedRunFiles,
     ) -> Option<&'k RetainedMemberFiles> {
-        kept.remaining_files().find(|aside| aside.matches_inventory(self.inventory(), run))
+        kept.remaining_files().find(|files| files.matches_inventory(self.inventory(), run))
     }
 
     /// Why a run's kept files may still be needed. The files of all runs are protected while any loss is
@@ -78,21 +78,21 @@ impl Cell {
                 "{loss} is not acknowledged. Run `quorate ack {loss} --reason '…'` first."
             ));
         }
-        let all = || self.state.follow_ups.iter();
-        if let Some(left) = all().find(|one| one.kind == FollowUpKind::Leftovers) {
-            let id = left.run.short();
+        let follow_ups = || self.state.follow_ups.iter();
+        if let Some(manual_work) = follow_ups().find(|one| one.kind == FollowUpKind::Leftovers) {
+            let id = manual_work.run.short();
             return Some(format!("An abandoned run left manual work. See `quorate runs {id}`."));
         }
-        if let Some(found) = self.state.findings.values().next() {
+        if let Some(finding) = self.state.findings.values().next() {
             return Some(format!(
                 "A check after {} found a problem. {}",
-                found.run.short(),
-                found.text
+                finding.run.short(),
+                finding.text
             ));
         }
         // The checks after any rebuild protect this run's files too: an old disk may return with writes that the
         // rebuild lost, and this run may be the one that moved that disk's data aside.
-        let watches = all().filter(|one| one.run == run || one.kind.is_of_etcd());
+        let watches = follow_ups().filter(|one| one.run == run || one.kind.is_of_etcd());
         let last = watches.max_by_key(|one| one.until)?;
         Some(format!(
             "The checks after {} continue until at least {}.",
@@ -114,11 +114,11 @@ impl Cell {
             return Some(format!("{} has not ended.", open.id.short()));
         }
         let probe = self.last_observation().filter(|_| self.probes.failed.is_none());
-        let is_whole = probe.is_some_and(|probe| {
+        let is_healthy = probe.is_some_and(|probe| {
             probe.judgement.voters_current
                 && probe.judgement.is_fully_healthy(|| true) == Some(true)
         });
-        if !is_whole
+        if !is_healthy
             || !self.members_not_healthy_voters().is_empty()
             || !self.probes.foreign.is_empty()
         {
@@ -149,22 +149,22 @@ impl Cell {
         &self,
         run: &'r Run,
     ) -> (BTreeMap<&'r str, BTreeSet<RetainedFileKind>>, bool) {
-        let (mut all, mut has_moved) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
-        for (path, row) in &run.steps {
+        let (mut kinds_by_member, mut has_moved_data) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
+        for (path, step_run) in &run.steps {
             let Some(kind @ StepKind::Action(call)) = run.plan.step(path).map(|it| &it.kind) else {
                 continue;
             };
-            let keeps = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.keeps);
+            let file_kind = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.keeps);
             let did_nothing =
-                matches!(&row.stage, StepStatus::Failed { failure, .. } if failure.did_nothing);
-            let may_have = !did_nothing && lists::needs_cleanup(row, CleanupList::Finally);
-            let keeps = keeps.filter(|_| row.in_doubt || may_have);
-            if let Some((member, keeps)) = kind.target_member(&row.args).zip(keeps) {
-                all.entry(member).or_default().insert(keeps);
-                has_moved |= call.traits.changes == ChangeScope::Data;
+                matches!(&step_run.stage, StepStatus::Failed { failure, .. } if failure.did_nothing);
+            let may_have_acted = !did_nothing && lists::needs_cleanup(step_run, CleanupList::Finally);
+            let file_kind = file_kind.filter(|_| step_run.in_doubt || may_have_acted);
+            if let Some((member, file_kind)) = kind.target_member(&step_run.args).zip(file_kind) {
+                kinds_by_member.entry(member).or_default().insert(file_kind);
+                has_moved_data |= call.traits.changes == ChangeScope::Data;
             }
         }
-        (all, has_moved)
+        (kinds_by_member, has_moved_data)
     }
 }
 
@@ -176,32 +176,32 @@ impl RunCleaner<'_> {
     /// Records the snapshots and old data that a finishing run leaves on the hosts, so that they can be removed later.
     /// Backups and drills need no record, because they clean up after themselves unless they are cancelled.
     pub(in crate::cell) fn record_retained_files(&mut self, run: &Run, outcome: Outcome) {
-        let (cluster, (left, has_moved)) =
+        let (cluster, (kinds_by_member, has_moved_data)) =
             (self.draft.cell.inventory(), self.draft.cell.retained_file_kinds(run));
-        let aside = left.into_iter().filter_map(|(name, kinds)| {
+        let member_files = kinds_by_member.into_iter().filter_map(|(name, kinds)| {
             let member = cluster.member(name)?;
-            let own = kinds
+            let directories = kinds
                 .into_iter()
-                .flat_map(|keeps| retained_data_dirs(cluster, member, run.id, keeps));
-            let (folders, member, host) = (own.collect(), member.name.clone(), member.host.clone());
+                .flat_map(|file_kind| retained_data_dirs(cluster, member, run.id, file_kind));
+            let (folders, member, host) = (directories.collect(), member.name.clone(), member.host.clone());
             Some(RetainedMemberFiles { member, host, folders, removed_at: None })
         });
-        let aside: Vec<RetainedMemberFiles> = aside.collect();
+        let member_files: Vec<RetainedMemberFiles> = member_files.collect();
         let is_backup =
             collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.measures);
-        if aside.is_empty() || (is_backup && !has_moved && outcome != Outcome::Cancelled) {
+        if member_files.is_empty() || (is_backup && !has_moved_data && outcome != Outcome::Cancelled) {
             return;
         }
-        let is_put_back = || {
+        let is_fully_rolled_back = || {
             parking::pending_cleanup_entries(run)
                 .iter()
                 .all(|(key, _)| key.list != CleanupList::Undo)
         };
-        let worth = match outcome {
-            Outcome::Succeeded if has_moved => RetentionClass::Replaced,
+        let class = match outcome {
+            Outcome::Succeeded if has_moved_data => RetentionClass::Replaced,
             Outcome::Succeeded => RetentionClass::Untold,
             Outcome::Failed | Outcome::Undone | Outcome::Cancelled | Outcome::Parked => {
-                if is_put_back() {
+                if is_fully_rolled_back() {
                     RetentionClass::Untold
                 } else {
                     RetentionClass::NotPutBack
@@ -210,7 +210,7 @@ impl RunCleaner<'_> {
         };
         self.write_retention_event(
             run.id,
-            RetainedFilesEvent::Noted { members: aside, class: worth },
+            RetainedFilesEvent::Noted { members: member_files, class },
         );
     }
 
@@ -253,15 +253,15 @@ impl RunCleaner<'_> {
         if self.draft.cell.probes.is_removing_files || self.draft.cell.is_stopping {
             return;
         }
-        let ordered =
+        let requested =
             self.draft.cell.state.retained_files.iter().find(|(_, kept)| kept.is_removal_pending());
-        let ordered = ordered.map(|(run, _)| *run);
+        let requested = requested.map(|(run, _)| *run);
         let Some(run) =
-            ordered.or_else(|| self.draft.cell.oldest_run_past_retention(self.draft.now))
+            requested.or_else(|| self.draft.cell.oldest_run_past_retention(self.draft.now))
         else {
             return;
         };
-        if ordered.is_none() {
+        if requested.is_none() {
             let keep = self.draft.cell.inventory().etcd.backups.keep;
             let reason = format!("retention is limited to {}", text::count(keep, "repair"));
             let by = "backups.keep".into();
@@ -278,9 +278,9 @@ impl RunCleaner<'_> {
             .retained_files
             .get(&run)
             .and_then(|kept| self.draft.cell.next_retained_data_to_remove(run, kept));
-        if let Some(aside) = next.cloned() {
+        if let Some(files) = next.cloned() {
             self.draft.cell.probes.is_removing_files = true;
-            self.draft.effects.push(Effect::Clean(run, aside));
+            self.draft.effects.push(Effect::Clean(run, files));
         }
     }
 

@@ -34,14 +34,14 @@ const WATCH_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A cordon or taint that a run may have left on a node.
 struct Mark<'r> {
-    row: &'r StepRun,
+    step_run: &'r StepRun,
     /// The action that removes it.
     removal: &'r ActionSpec,
 }
 
 impl Mark<'_> {
     fn taint_key(&self) -> Option<&str> {
-        self.row.args["key"].as_str()
+        self.step_run.args["key"].as_str()
     }
 
     fn is_on(&self, state: &NodeState) -> bool {
@@ -60,29 +60,29 @@ impl Cell {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
             catalogue.get(call.action.as_str())
         };
-        let has_acted = |row: &StepRun| match row.stage {
+        let has_acted = |step_run: &StepRun| match step_run.stage {
             StepStatus::Done { changed, .. } => changed,
             StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
-                row.started
+                step_run.started
             }
             StepStatus::Skipped | StepStatus::Disproved => false,
         };
-        let marks = run.steps.iter().filter(|(_, row)| has_acted(row)).filter_map(|(path, row)| {
+        let marks = run.steps.iter().filter(|(_, step_run)| has_acted(step_run)).filter_map(|(path, step_run)| {
             let spec =
                 spec_of(path).filter(|it| matches!(it.role, Some(Role::Cordon | Role::Taint)))?;
             let removal = catalogue.get(spec.undo?)?;
             let mut entries = run.entries.iter().filter(|(key, _)| key.step == *path);
-            let mut later = run.steps.iter().filter(|(_, it)| it.order > row.order);
+            let mut later = run.steps.iter().filter(|(_, it)| it.order > step_run.order);
             let is_removed = entries.any(|(_, entry)| entry.output().is_some())
                 || later.any(|(path, step)| {
                     step.output().is_some()
-                        && step.args["key"] == row.args["key"]
+                        && step.args["key"] == step_run.args["key"]
                         && spec_of(path).is_some_and(|it| it.name == removal.name)
                 });
-            (!is_removed).then_some(Mark { row, removal })
+            (!is_removed).then_some(Mark { step_run, removal })
         });
         let mut marks: Vec<_> = marks.collect();
-        marks.sort_by_key(|mark| std::cmp::Reverse(mark.row.order));
+        marks.sort_by_key(|mark| std::cmp::Reverse(mark.step_run.order));
         marks
     }
 
@@ -104,8 +104,8 @@ impl Cell {
 
     fn runs_awaiting_return(&self) -> impl Iterator<Item = &Run> {
         let follow_ups = self.state.follow_ups.iter();
-        let own = follow_ups.filter(|one| one.kind == FollowUpKind::ReturnToService);
-        own.filter_map(|one| self.state.runs.get(&one.run))
+        let returns = follow_ups.filter(|one| one.kind == FollowUpKind::ReturnToService);
+        returns.filter_map(|one| self.state.runs.get(&one.run))
     }
 
     /// The nodes whose cordon quorate will lift. Such a cordon does not exclude a node from repairs.
@@ -116,11 +116,12 @@ impl Cell {
         cordoning.filter_map(|run| Some(self.returning_node(run)?.0.clone())).collect()
     }
 
-    /// `None` unless quorate will return this node to service. Holds the time for that once the node is healthy.
+    /// When quorate will return this node to service. `None` if it will not, and `Some(None)` until the node is
+    /// healthy.
     pub fn planned_return(&self, node: &str, now: Time) -> Option<Option<Time>> {
         let mut runs = self.runs_awaiting_return();
         let run =
-            runs.find(|run| self.returning_node(run).is_some_and(|it| it.0.as_str() == node))?;
+            runs.find(|run| self.returning_node(run).is_some_and(|(name, _)| name.as_str() == node))?;
         Some(self.return_time(run, now))
     }
 
@@ -147,7 +148,7 @@ impl Cell {
             let wait = wait.filter(|_| mark.taint_key() == Some(OUT_OF_SERVICE_TAINT));
             calls.extend(wait.into_iter().chain([mark.removal]).map(|spec| {
                 let args = spec.args.iter().filter_map(|arg| {
-                    Some((arg.name.to_owned(), Value::from_json(mark.row.args.get(arg.name)?)?))
+                    Some((arg.name.to_owned(), Value::from_json(mark.step_run.args.get(arg.name)?)?))
                 });
                 Call::new(spec.name.to_owned(), args.collect(), run.id, now)
             }));
@@ -179,11 +180,11 @@ impl RunCleaner<'_> {
     /// operator is never taken for the run's.
     pub(super) fn advance_return_to_service(&mut self, follow_up: FollowUp) {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let is_current = cell.last_nodes_observation().is_some_and(|seen| {
-            seen.began >= follow_up.from.after(WATCH_DELAY_MAX)
-                && seen.nodes.as_ref().is_some_and(|nodes| nodes.read_error.is_none())
+        let is_node_probe_current = cell.last_nodes_observation().is_some_and(|probe| {
+            probe.began >= follow_up.from.after(WATCH_DELAY_MAX)
+                && probe.nodes.as_ref().is_some_and(|nodes| nodes.read_error.is_none())
         });
-        let Some(run) = cell.state.runs.get(&follow_up.run).filter(|_| is_current) else { return };
+        let Some(run) = cell.state.runs.get(&follow_up.run).filter(|_| is_node_probe_current) else { return };
         let node = cell.returning_node(run).map(|(node, _)| node.as_str());
         let node = node.filter(|node| cell.node_replaced_reason(&run.plan, node).is_none());
         let state = node.and_then(|node| cell.node(node));
@@ -217,11 +218,11 @@ impl RunCleaner<'_> {
             let message = format!("quorate ended the run, because {why}. It had parked: {cause}");
             let failure = Failure::new(ErrorKind::Unavailable, message);
             let is_in_doubt = run.unwind.is_some()
-                || run.steps.values().any(|row| matches!(row.stage, StepStatus::Doubted { .. }));
-            let undo = run.past_return.is_none();
-            let outcome = if is_in_doubt || undo { Outcome::Parked } else { Outcome::Failed };
+                || run.steps.values().any(|step_run| matches!(step_run.stage, StepStatus::Doubted { .. }));
+            let can_roll_back = run.past_return.is_none();
+            let outcome = if is_in_doubt || can_roll_back { Outcome::Parked } else { Outcome::Failed };
             let event =
-                RunEvent::UnwindStarted { outcome, failure, undo, stop: None, abandoned: None };
+                RunEvent::UnwindStarted { outcome, failure, undo: can_roll_back, stop: None, abandoned: None };
             Some(Record::Run(RunRecord { run: run.id, event }))
         });
         for record in ended.collect::<Vec<_>>() {

@@ -26,9 +26,9 @@ impl RunExecutor<'_> {
         run: &Run,
         action: &ActionCall,
         args: BTreeMap<String, Value>,
-        row: Option<&StepRun>,
+        step_run: Option<&StepRun>,
     ) -> Call {
-        let started = row.filter(|row| row.started).map(|row| row.started_at);
+        let started = step_run.filter(|step_run| step_run.started).map(|step_run| step_run.started_at);
         let started_at = started.unwrap_or(self.draft.now);
         let mut call = Call::new(action.action.clone(), args, run.id, started_at);
         call.is_repeated = started.is_some();
@@ -38,11 +38,11 @@ impl RunExecutor<'_> {
         }
         self.exclude_signals_from_silence(&mut call);
         // Pass the ID of the cluster that this run built. The copy of that ID on the hosts may be unreachable.
-        let asks = matches!(
+        let needs_built_id = matches!(
             action.traits.changes,
             ChangeScope::Nothing | ChangeScope::Membership | ChangeScope::Store
         );
-        if let Some(built) = run.built.filter(|_| asks) {
+        if let Some(built) = run.built.filter(|_| needs_built_id) {
             call.args.insert("built".into(), Value::str(built.to_string()));
         }
         // Pass the node's UID from the plan, so that the action cannot affect a new node with the same name, even if
@@ -53,31 +53,31 @@ impl RunExecutor<'_> {
     }
 
     /// Adds the stored state that choosing a survivor needs, such as the last voters and the cluster ID.
-    pub(super) fn add_observed_state(&self, call: &mut Call) {
+    pub(super) fn add_last_known_state(&self, call: &mut Call) {
         let mut fields = Vec::new();
         if let Some(last_known) = self.draft.cell.verdict_context().last_known {
             // If only one voter has ever started and etcd runs directly on hosts, pass that voter alone. For a
             // StatefulSet, pass all voters: Kubernetes starts the pod of an unstarted voter by itself, so that pod must
             // be fenced like any other.
-            let on_hosts = self.draft.cell.inventory().etcd.has_host_access();
-            let stalled = last_known.voters.sole_voter_without_quorum().filter(|_| on_hosts);
+            let has_host_access = self.draft.cell.inventory().etcd.has_host_access();
+            let sole_started_voter = last_known.voters.sole_voter_without_quorum().filter(|_| has_host_access);
             let voters = last_known.voters.voters().map(|(name, _)| name);
-            let voters = voters.filter(|name| stalled.is_none_or(|only| only == *name));
+            let voters = voters.filter(|name| sole_started_voter.is_none_or(|only| only == *name));
             let voters = voters.map(|name| Value::str(name.as_str()));
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(last_known.epoch.cluster_id.to_string())));
             fields.push(("highest", Value::Int(last_known.highest)));
             // Omit the stored peer URLs of a member whose address in the inventory has changed, so that the action uses
             // the new address.
-            let has_moved = |name: &str| {
+            let has_new_address = |name: &str| {
                 self.draft
                     .cell
                     .inventory()
                     .member(name)
-                    .is_some_and(|entry| last_known.has_entry_moved(entry))
+                    .is_some_and(|member| last_known.has_entry_moved(member))
             };
             let all =
-                last_known.voters.members.iter().filter(|(name, _)| !has_moved(name.as_str()));
+                last_known.voters.members.iter().filter(|(name, _)| !has_new_address(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
             let replaced = last_known
@@ -87,7 +87,7 @@ impl RunExecutor<'_> {
                 .filter(|name| self.data_may_be_replaced(last_known, name));
             let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
             fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
-            // `unshown` lists the members that were never seen serving from their configured host and data directory.
+            // The field `unshown` lists the members never seen serving from their configured host and data directory.
             // The data found there may be an outdated copy. Pods are exempt, because their volume claims identify their
             // data.
             let all = last_known
@@ -95,10 +95,10 @@ impl RunExecutor<'_> {
                 .members
                 .iter()
                 .filter(|_| self.draft.cell.inventory().etcd.has_host_access());
-            let unshown = all
+            let never_seen_serving = all
                 .filter(|(name, listed)| !last_known.is_process_source_trusted(name, Some(listed)));
-            let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();
-            fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
+            let never_seen_serving: Vec<_> = never_seen_serving.map(|(name, _)| Value::str(name.as_str())).collect();
+            fields.extend((!never_seen_serving.is_empty()).then(|| ("unshown", Value::list(never_seen_serving))));
         }
         let state = &self.draft.cell.state;
         let began = self
@@ -107,7 +107,7 @@ impl RunExecutor<'_> {
             .probes
             .last_known
             .as_ref()
-            .and_then(|row| state.history_began_at(row.at));
+            .and_then(|last_known| state.history_began_at(last_known.at));
         fields.extend(began.map(|at| ("began_ms", Value::Int(at.0))));
         fields.extend(state.doubts.open.first().map(|it| ("doubted_ms", Value::Int(it.since.0))));
         call.args.insert("observed".into(), Value::map(fields));
@@ -137,17 +137,17 @@ impl RunExecutor<'_> {
 
     /// The run's last probe, then the cell's.
     fn latest_observations(&self) -> impl Iterator<Item = &Observation> {
-        let own = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
-        own.into_iter().chain(self.draft.cell.last_observation())
+        let run_probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
+        run_probe.into_iter().chain(self.draft.cell.last_observation())
     }
 
     /// Whether a member's data may have been replaced since it last served in this cluster. True if a recent probe
     /// shows that it was, or if the member was once seen in a different cluster and its data cannot be read now.
-    fn data_may_be_replaced(&self, row: &LastKnownState, name: &MemberName) -> bool {
-        let seen =
+    fn data_may_be_replaced(&self, last_known: &LastKnownState, name: &MemberName) -> bool {
+        let recent_states =
             || self.latest_observations().filter_map(|probe| probe.judgement.members.get(name));
-        seen().any(|member| member.replaced.is_some())
-            || (row.was_in_foreign_cluster(name) && seen().all(|member| member.data.is_none()))
+        recent_states().any(|member| member.replaced.is_some())
+            || (last_known.was_in_foreign_cluster(name) && recent_states().all(|member| member.data.is_none()))
     }
 
     /// Adds `loss` and `last_seen` to the output of an action that chose a survivor. Only the cell knows them.
@@ -158,13 +158,13 @@ impl RunExecutor<'_> {
     ) -> CallSuccess {
         let loss = self.estimate_loss(traits.survivor_choice(&done.output).as_ref());
         if let (Some(loss), Value::Map(fields)) = (loss, &mut done.output) {
-            let read = self
+            let last_read = self
                 .draft
                 .cell
                 .verdict_context()
                 .last_known
                 .and_then(|last_known| last_known.reads.last());
-            let at = read.map(|(at, _)| ("at", Value::Time(at.0)));
+            let at = last_read.map(|(at, _)| ("at", Value::Time(at.0)));
             let last_seen = [("revision", Value::Int(loss.last_seen))].into_iter().chain(at);
             let added = [("loss", loss_value(&loss, None)), ("last_seen", Value::map(last_seen))];
             Arc::make_mut(fields).extend(added.map(|(name, value)| (name.into(), value)));
@@ -174,9 +174,9 @@ impl RunExecutor<'_> {
 
     /// The survivor that this run chose, if any.
     pub(in crate::cell) fn chosen_survivor(run: &Run) -> Option<SurvivorChoice> {
-        run.steps.iter().find_map(|(path, row)| {
+        run.steps.iter().find_map(|(path, step_run)| {
             let StepKind::Action(action) = &run.plan.step(path)?.kind else { return None };
-            action.traits.survivor_choice(&Value::from_json(row.output()?)?)
+            action.traits.survivor_choice(&Value::from_json(step_run.output()?)?)
         })
     }
 }

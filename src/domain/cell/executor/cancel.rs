@@ -43,9 +43,9 @@ const PREEMPTED_MESSAGE: &str = "A more urgent incident in this cluster takes pr
 
 /// Whether a call of this run may have changed anything.
 fn may_have_made_changes(run: &Run) -> bool {
-    let changed = |row: &StepRun| match &row.stage {
+    let changed = |step_run: &StepRun| match &step_run.stage {
         StepStatus::Done { changed, .. } => *changed,
-        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => row.started,
+        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => step_run.started,
         StepStatus::Skipped | StepStatus::Disproved => false,
     };
     run.non_notification_steps().any(changed)
@@ -53,8 +53,8 @@ fn may_have_made_changes(run: &Run) -> bool {
 
 /// Whether a run is an active rebuild that can still be cancelled, as it must be if a majority returns.
 pub(super) fn is_cancellable_rebuild(run: &Run) -> bool {
-    let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
-    may_turn && run.plan.destroys == DestructionLevel::Data
+    let can_roll_back = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
+    can_roll_back && run.plan.destroys == DestructionLevel::Data
 }
 
 const MAJORITY_RETURNED_MESSAGE: &str =
@@ -63,9 +63,10 @@ const MAJORITY_RETURNED_MESSAGE: &str =
 const OTHER_CLUSTER_MESSAGE: &str = "These members run a cluster that accepts writes, perhaps after a manual repair, so quorate does not stop them.";
 
 impl Cell {
-    /// Whether a run that always needs approval, such as a node removal, has already called an external hook, such as
-    /// the URL that replaces the machine. Later changes to the node then result from that call, and are no reason to
+    /// Whether a run that always needs approval, such as a node removal, has already called an external service, such
+    /// as the URL that replaces the machine. Later changes to the node then result from that call, and are no reason to
     /// cancel the run.
+    #[deprecated(note = "RENAME has_called_external_service")]
     pub(in crate::cell) fn has_called_hook(&self, run: &Run) -> bool {
         self.subject_of_run(run).always_needs_approval(&run.plan)
             && run.has_changed(|what| what == ChangeScope::Service)
@@ -90,19 +91,19 @@ impl Cell {
         if run.past_return.is_some() {
             return format!("{name} is past its point of no return, so it continues.");
         }
-        let is_of_kubernetes = self.subject_of_run(run).about.is_of_kubernetes();
-        let is_harmless = !is_of_kubernetes && run.plan.destroys == DestructionLevel::Nothing;
-        let continues = if is_of_kubernetes {
+        let is_kubernetes_repair = self.subject_of_run(run).about.is_of_kubernetes();
+        let is_non_destructive = !is_kubernetes_repair && run.plan.destroys == DestructionLevel::Nothing;
+        let continues = if is_kubernetes_repair {
             self.has_called_hook(run)
         } else {
             let is_read_only = run.plan.is_routine() && !run.plan.is_scheduled_upkeep();
-            is_harmless && (is_read_only || run.has_changed(ChangeScope::affects_cluster))
+            is_non_destructive && (is_read_only || run.has_changed(ChangeScope::affects_cluster))
         };
         if continues || self.state.is_diagnostic(run) {
             format!("{name} continues during the pause. You can stop it separately.")
         } else if run.is_awaiting_approval() {
             format!("The pause cancels {name}, and withdraws its request.")
-        } else if is_harmless {
+        } else if is_non_destructive {
             format!("The pause cancels {name} before it changes the cluster.")
         } else {
             format!("The pause cancels {name} and rolls it back.")
@@ -134,11 +135,11 @@ impl RunExecutor<'_> {
         run: RunId,
         probe: &Observation,
     ) -> bool {
-        let is_other = probe.evidence.voters.is_some() && probe.judgement.is_unknown();
+        let is_untrusted_cluster_serving = probe.evidence.voters.is_some() && probe.judgement.is_unknown();
         let why = if probe.judgement.is_majority_alive() {
             Some(MAJORITY_RETURNED_MESSAGE)
         } else {
-            is_other.then_some(OTHER_CLUSTER_MESSAGE)
+            is_untrusted_cluster_serving.then_some(OTHER_CLUSTER_MESSAGE)
         };
         why.inspect(|why| self.cancel(run, why)).is_some()
     }
@@ -148,9 +149,9 @@ impl RunExecutor<'_> {
     fn why_repair_is_needless(&self, run: &Run) -> String {
         let cell = &self.draft.cell;
         let run_subject = cell.subject_of_run(run);
-        let had_quorum = run_subject.about == RepairComponent::Etcd
+        let is_etcd_repair_with_quorum = run_subject.about == RepairComponent::Etcd
             && run_subject.response.is_some_and(|response| !cell.repairs_quorum(response));
-        if !had_quorum {
+        if !is_etcd_repair_with_quorum {
             return run_subject.fault_domain().came_back().to_owned();
         }
         let (verdict, reason) = run_subject.fault_domain().verdict(cell, &run_subject.subject);
@@ -168,10 +169,10 @@ impl RunExecutor<'_> {
     fn cancel_if_recovered_or_preempted(&mut self) {
         let Some(run) = self.active_run() else { return };
         // Do not cancel a non-destructive run that has made a change, since that change may be what caused the recovery.
-        let has_begun =
+        let may_have_caused_recovery =
             run.plan.destroys == DestructionLevel::Nothing && may_have_made_changes(run);
-        let may_turn = run.past_return.is_none() && run.unwind.is_none();
-        let is_open = may_turn && !has_begun;
+        let can_roll_back = run.past_return.is_none() && run.unwind.is_none();
+        let is_cancellable = can_roll_back && !may_have_caused_recovery;
         let (id, incident) = (run.id, run.incident);
         if is_cancellable_rebuild(run)
             && !run.quiesced.is_empty()
@@ -192,9 +193,9 @@ impl RunExecutor<'_> {
             .last_observation()
             .into_iter()
             .flat_map(|probe| &probe.judgement.members);
-        let back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
+        let member_with_data_back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
         if let Some(name) =
-            back.filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
+            member_with_data_back.filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
         {
             self.cancel(
                 id,
@@ -202,7 +203,7 @@ impl RunExecutor<'_> {
             );
             return;
         }
-        if may_turn && run.plan.is_routine() {
+        if can_roll_back && run.plan.is_routine() {
             if self.draft.cell.is_control_plane_needed(self.draft.now) {
                 let why =
                     "A repair takes priority. If this playbook is scheduled, it runs again later.";
@@ -213,21 +214,21 @@ impl RunExecutor<'_> {
             return;
         }
         let run_subject = self.draft.cell.subject_of_run(run);
-        let domain = run_subject.fault_domain();
-        let is_back = domain.is_back(&self.draft.cell, None, &run_subject.subject)
+        let component = run_subject.fault_domain();
+        let has_recovered = component.is_back(&self.draft.cell, None, &run_subject.subject)
             && !self.is_fault_still_confirmed(id, None);
         // A manual run has no incident, so it is never inhibited.
-        let answers = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
-        let gives_way = answers.is_some_and(|response| {
+        let response_name = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        let is_inhibited = response_name.is_some_and(|response| {
             inhibition_reason(&self.draft.cell, response, self.draft.now).is_some()
         });
-        let why = match (is_open, gives_way, is_back) {
+        let why = match (is_cancellable, is_inhibited, has_recovered) {
             (true, true, _) => Some(PREEMPTED_MESSAGE.to_owned()),
             (true, false, true) => Some(self.why_repair_is_needless(run)),
-            _ if may_turn && self.is_upkeep_blocking_quorum_repair(run) => {
+            _ if can_roll_back && self.is_upkeep_blocking_quorum_repair(run) => {
                 Some(PREEMPTED_MESSAGE.to_owned())
             }
-            _ if may_turn => self
+            _ if can_roll_back => self
                 .why_kubernetes_run_ends(run)
                 .or_else(|| self.why_request_must_yield(run))
                 .or_else(|| self.why_preempted(run))
@@ -241,9 +242,9 @@ impl RunExecutor<'_> {
         }
     }
 
-    /// Why a run that reads `alert` must not make its first change: that alert no longer fires, and another one keeps
-    /// the incident open. The run would otherwise act on the object of the wrong alert. If no alert fires, a new run
-    /// would get no better one, so the response's confirmation decides.
+    /// Why a run whose playbook reads the variable `alert` must not make its first change: that alert no longer fires,
+    /// and another one keeps the incident open. The run would otherwise act on whatever the old alert's labels name. If
+    /// no alert fires, a new run would get no better one, so the response's confirmation decides.
     pub(super) fn why_alert_is_outdated(&self, run: &Run) -> Option<String> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let labels = run.plan.alert.as_ref()?.labels();
@@ -265,12 +266,12 @@ impl RunExecutor<'_> {
     /// Why the run must be cancelled in favour of a quorum repair. `None` for a run that is joining a member: it cannot
     /// roll back without a quorum, so `end_run_blocking_quorum_repair` abandons it instead.
     fn why_preempted(&self, run: &Run) -> Option<String> {
-        let is_join = self
+        let is_joining_member = self
             .draft
             .cell
             .last_observation()
             .is_some_and(|probe| self.draft.cell.affects_only_non_voters(run, probe));
-        self.draft.cell.preemption_reason(run, self.draft.now).filter(|_| !is_join)
+        self.draft.cell.preemption_reason(run, self.draft.now).filter(|_| !is_joining_member)
     }
 
     /// Fails the next cleanup entry of a rollback that has kept a quorum repair waiting for `ROLLBACK_WAIT_MAX`.
@@ -289,7 +290,7 @@ impl RunExecutor<'_> {
         if !self.is_due_else_schedule(since.after(ROLLBACK_WAIT_MAX)) {
             return false;
         }
-        let todos = next::next_work(run, &self.work.checked);
+        let todos = next::next_work(run, &self.work.checked_iterations);
         let Some(entry) = todos.iter().find_map(|todo| todo.entry().cloned()) else { return false };
         let place = CallSite::Entry(entry.clone());
         if matches!(self.work.calls.remove(&place), Some(InFlightCall::Acting)) {
@@ -320,16 +321,16 @@ impl RunExecutor<'_> {
         if !run.awaits_approval_before_changes() || run.incident.is_none() {
             return None;
         }
-        let own = self.draft.cell.request_of_run(run);
-        let is_node_repair = own.priority == RepairPriority::Nodes;
+        let own_request = self.draft.cell.request_of_run(run);
+        let is_node_repair = own_request.priority == RepairPriority::Nodes;
         // A lost quorum is left to `why_preempted`, which knows the runs that must not yield to it.
         self.name_blocked_repair(run, |other| {
             other.priority != RepairPriority::Quorum
-                && (other.priority < own.priority.max(RepairPriority::ControlPlane)
-                    || (other.priority == own.priority && other.impact < own.impact)
+                && (other.priority < own_request.priority.max(RepairPriority::ControlPlane)
+                    || (other.priority == own_request.priority && other.impact < own_request.impact)
                     || (is_node_repair
-                        && other.priority == own.priority
-                        && own.always_asks
+                        && other.priority == own_request.priority
+                        && own_request.always_asks
                         && !other.always_asks))
         })
     }
@@ -369,7 +370,7 @@ impl RunExecutor<'_> {
         {
             return Some(PREEMPTED_MESSAGE.to_owned()); // The run could not finish, and would block the more urgent repair.
         }
-        let asks = run_subject.always_needs_approval(&run.plan);
+        let always_needs_approval = run_subject.always_needs_approval(&run.plan);
         if run.is_awaiting_approval() && run.incident.is_some() && !may_have_made_changes(run) {
             return None;
         }
@@ -377,13 +378,13 @@ impl RunExecutor<'_> {
             return None;
         }
         let is_draining =
-            asks && run_subject.about == RepairComponent::Node && run.approval.is_some();
-        let is_in_the_way = || {
-            self.guard_objections(run, true).or_else(|| {
+            always_needs_approval && run_subject.about == RepairComponent::Node && run.approval.is_some();
+        let why_drain_must_stop = || {
+            self.guard_objections(run, /* omit_accepted */ true).or_else(|| {
                 self.name_blocked_repair(run, |other| other.priority < RepairPriority::Nodes)
             })
         };
-        self.why_run_is_unwanted(run).or_else(|| is_draining.then(is_in_the_way)?)
+        self.why_run_is_unwanted(run).or_else(|| is_draining.then(why_drain_must_stop)?)
     }
 
     /// Why a Kubernetes run or a destructive run is no longer wanted, even if it was approved: the cluster is paused or
@@ -393,13 +394,13 @@ impl RunExecutor<'_> {
         if !run_subject.about.is_of_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
             return None;
         }
-        let is_back = run_subject.about == RepairComponent::Node
+        let has_node_recovered = run_subject.about == RepairComponent::Node
             && run_subject.always_needs_approval(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
             && run_subject.fault_domain().is_back(&self.draft.cell, None, &run_subject.subject)
             && !self.has_node_problem(run);
         self.why_paused_or_observing(run)
-            .or_else(|| is_back.then(|| run_subject.fault_domain().came_back().to_owned()))
+            .or_else(|| has_node_recovered.then(|| run_subject.fault_domain().came_back().to_owned()))
     }
 
     /// Whether the run's node still needs it although it may be ready: the run's response confirms a problem, or the
@@ -414,10 +415,10 @@ impl RunExecutor<'_> {
     }
 
     pub(super) fn why_paused_or_observing(&self, run: &Run) -> Option<String> {
-        let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        let pause = pause_message(&self.draft.cell, self.draft.now, passed_over);
-        let is_observed = self.draft.cell.inventory().mode == Mode::Observe;
-        pause.or_else(|| is_observed.then(|| "The cluster is now in `observe` mode.".to_owned()))
+        let overridden_pause = run.plan.ordered.as_ref().and_then(|settings| settings.pause.as_ref());
+        let pause = pause_message(&self.draft.cell, self.draft.now, overridden_pause);
+        let is_observe_mode = self.draft.cell.inventory().mode == Mode::Observe;
+        pause.or_else(|| is_observe_mode.then(|| "The cluster is now in `observe` mode.".to_owned()))
     }
 
     /// Cancels a run before its point of no return if its node was deleted or replaced by another with the same name.
@@ -440,16 +441,16 @@ impl RunExecutor<'_> {
 
     /// Cancels a run that has been in the queue for `QUEUE_WAIT_MAX`, so that an old approval or command is not acted on.
     pub(super) fn cancel_if_queued_too_long(&mut self, run: &Run) -> MadeProgress {
-        let is_late = self.draft.cell.queue_entry(Waiter::Run(run.id)).is_some()
+        let has_waited_too_long = self.draft.cell.queue_entry(Waiter::Run(run.id)).is_some()
             && self.is_due_else_schedule(run.queued_since().after(QUEUE_WAIT_MAX));
-        if is_late {
+        if has_waited_too_long {
             let waited = text::duration(QUEUE_WAIT_MAX);
             self.cancel(
                 run.id,
                 &format!("The run waited in the queue for {waited}, and changed nothing."),
             );
         }
-        is_late
+        has_waited_too_long
     }
 
     /// Cancels a run for an operator.

@@ -61,7 +61,7 @@ impl RunExecutor<'_> {
         match self.evaluate_require_check(run, at, check, args) {
             None => return false,
             Some(Ok(())) => self.record_unchanged_success(run, at, &Value::map::<&str>([])),
-            Some(Err(failure)) => self.record_failed_attempt(run.id, &at.path, failure, true),
+            Some(Err(failure)) => self.record_failed_attempt(run.id, &at.path, failure, /* failed_before_start */ true),
         }
         true
     }
@@ -97,14 +97,14 @@ impl RunExecutor<'_> {
         rule: impl Fn(&SafetyCheckInput<'_>) -> Result<T, UnmetCheck>,
     ) -> Option<Result<T, Failure>> {
         let now = self.draft.now;
-        let first = || {
+        let new_evaluation = || {
             CheckEvaluation::new(ConditionWaitState {
                 next: self.freshness_cutoff().min(now),
                 ..ConditionWaitState::starting_at(now)
             })
         };
         let evaluation = self.work.evaluations.get(path).cloned();
-        let mut evaluation = evaluation.unwrap_or_else(first);
+        let mut evaluation = evaluation.unwrap_or_else(new_evaluation);
         self.suspend_wait_timeout(run, &mut evaluation.waiting);
         let history = ActionHistory::of(run, &self.draft.cell.setup.catalogue);
         while evaluation.requested.is_empty() && self.is_due_else_schedule(evaluation.waiting.next)
@@ -128,7 +128,7 @@ impl RunExecutor<'_> {
                 Err(UnmetCheck::Unreadable(failure)) => {
                     Err(Failure::new(failure.kind, failure.message))
                 }
-                Err(UnmetCheck::Unknown(why)) if now.since(evaluation.waiting.began) >= timeout => {
+                Err(UnmetCheck::Unknown(why)) if now.since(evaluation.waiting.timeout_from) >= timeout => {
                     Err(Failure::new(ErrorKind::RefusedByGuard, why))
                 }
                 Err(UnmetCheck::Unknown(_)) => {
@@ -182,10 +182,10 @@ impl RunExecutor<'_> {
         call.args.extend(run.built.map(|id| ("built".to_owned(), Value::str(id.to_string()))));
         let place = CallSite::Reading(format!("{path}: {read:?}"), self.draft.now);
         let key = CallKey { run: run.id, place: place.clone() };
-        let what = CallPhase::Act(Value::map::<&str>([]));
-        let wanted =
-            ActionCallRequest { key, call, phase: what, timeout, begin_by: None, stale_at: None };
-        self.draft.effects.push(Effect::Call(Box::new(wanted)));
+        let phase = CallPhase::Act(Value::map::<&str>([]));
+        let request =
+            ActionCallRequest { key, call, phase, timeout, begin_by: None, stale_at: None };
+        self.draft.effects.push(Effect::Call(Box::new(request)));
         (place, read)
     }
 

@@ -79,7 +79,7 @@ impl RunExecutor<'_> {
         let Some(filled) = self.evaluate_args(run, at, with, &[]) else { return false };
         let filled = filled.map_err(|error| self.explain_eval_error(&error));
         let given = filled.and_then(|given| {
-            run.plan.validate_params(playbook, params, given).map_err(|wrong| wrong.join("; "))
+            run.plan.validate_params(playbook, params, given).map_err(|errors| errors.join("; "))
         });
         match given {
             Ok(params) => {
@@ -96,7 +96,7 @@ impl RunExecutor<'_> {
     fn expand_loop(&mut self, run: &Run, at: &LocatedStep<'_>, items: &Expr) -> MadeProgress {
         let wait = (WaitKey::At(CallSite::Step(at.path.clone())), at.step.timeout);
         let Some(found) =
-            self.evaluate_until_known(run, at, wait, items.source(), |names| items.eval(names))
+            self.evaluate_until_known(run, at, wait, items.source(), |bindings| items.eval(bindings))
         else {
             return false;
         };
@@ -108,8 +108,8 @@ impl RunExecutor<'_> {
                         RunEvent::ForeachStarted { step: at.path.clone(), items },
                     );
                 }
-                Err(wrong) => {
-                    let text = format!("`in: {}` {wrong}", items.source());
+                Err(error) => {
+                    let text = format!("`in: {}` {error}", items.source());
                     self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
                 }
             },
@@ -131,8 +131,8 @@ impl RunExecutor<'_> {
         until: &Expr,
         item: &Arc<str>,
     ) -> MadeProgress {
-        let fresh = self.freshness_cutoff();
-        let Some(truth) = self.evaluate_condition(run, Some(at), until, fresh, &[]) else {
+        let not_before = self.freshness_cutoff();
+        let Some(truth) = self.evaluate_condition(run, Some(at), until, not_before, &[]) else {
             return false;
         };
         if truth == Ok(true) {
@@ -150,7 +150,7 @@ impl RunExecutor<'_> {
                 Failure::new(ErrorKind::Invalid, text),
             );
         } else {
-            self.work.checked.insert(at.path.iteration(item.clone()));
+            self.work.checked_iterations.insert(at.path.iteration(item.clone()));
         }
         true
     }
@@ -169,9 +169,9 @@ impl RunExecutor<'_> {
                 self.record_unchanged_success(run, at, &Value::map([] as [(&str, Value); 0]));
                 true
             }
-            ConditionPollResult::Late(missed) => {
+            ConditionPollResult::Late(why_unmet) => {
                 let reason = self.timeout_reason(run, Some(at), (until, message));
-                self.fail_unstarted(run, at, timeout_failure(timeout, &reason, &missed));
+                self.fail_unstarted(run, at, timeout_failure(timeout, &reason, &why_unmet));
                 true
             }
             ConditionPollResult::Failed(why) => {
@@ -218,9 +218,9 @@ impl RunExecutor<'_> {
     pub(super) fn why_probe_was_inconclusive(&self) -> String {
         let probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_ref());
         match probe.map(|probe| &probe.judgement) {
-            Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
-            Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
-                format!(" (the cluster has no quorum, so its voters are unknown: {})", seen.reason)
+            Some(judgement) if judgement.is_unknown() => format!(" ({})", judgement.reason),
+            Some(judgement) if judgement.voters.is_empty() && judgement.lacks_quorum() => {
+                format!(" (the cluster has no quorum, so its voters are unknown: {})", judgement.reason)
             }
             Some(_) | None => String::new(),
         }
@@ -247,10 +247,10 @@ impl RunExecutor<'_> {
         match self.poll_condition(run, None, &WaitKey::Verify, verify, limits, &[]) {
             ConditionPollResult::Later | ConditionPollResult::False => return false,
             ConditionPollResult::True => self.record_run_event(run.id, RunEvent::Verified),
-            ConditionPollResult::Late(missed) => {
+            ConditionPollResult::Late(why_unmet) => {
                 let reason =
                     self.timeout_reason(run, None, (verify, run.plan.verify_message.as_ref()));
-                let mut failure = timeout_failure(VERIFY_TIMEOUT, &reason, &missed);
+                let mut failure = timeout_failure(VERIFY_TIMEOUT, &reason, &why_unmet);
                 failure.message.insert_str(0, "`verify` ");
                 self.record_run_event(run.id, RunEvent::VerifyFailed { failure });
             }
@@ -270,14 +270,14 @@ impl RunExecutor<'_> {
         run: &Run,
         at: &LocatedStep<'_>,
         place: &CallSite,
-        (when, itself): (&Expr, &Value),
+        (when, self_value): (&Expr, &Value),
         limit: Duration,
     ) -> Option<Result<bool, Failure>> {
         let wait = WaitKey::At(place.clone());
-        let extra = [("self", itself.clone())];
+        let extra = [("self", self_value.clone())];
         // For an abandoned membership change without quorum, evaluate `when` only once. Polling would be futile: the
         // voters stay unknown until quorum is back, and the quorum repair is waiting for this run to end.
-        let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
+        let is_polling_futile = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
             && run.plan.destroys != DestructionLevel::Data
             && run.has_changed(|what| what == ChangeScope::Membership)
             && self
@@ -285,7 +285,7 @@ impl RunExecutor<'_> {
                 .cell
                 .last_observation()
                 .is_some_and(|probe| probe.judgement.lacks_quorum());
-        let read = if waits_in_vain {
+        let result = if is_polling_futile {
             match self.evaluate_condition(run, Some(at), when, self.freshness_cutoff(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),
                 Err(error) => ConditionPollResult::Late(self.explain_eval_error(&error)),
@@ -300,12 +300,12 @@ impl RunExecutor<'_> {
                 &extra,
             )
         };
-        match read {
+        match result {
             ConditionPollResult::Later => None,
             ConditionPollResult::True => Some(Ok(true)),
             ConditionPollResult::False => Some(Ok(false)),
-            ConditionPollResult::Late(missed) | ConditionPollResult::Failed(missed) => {
-                let why = format!("cannot tell whether the step is needed: {missed}");
+            ConditionPollResult::Late(why_unmet) | ConditionPollResult::Failed(why_unmet) => {
+                let why = format!("cannot tell whether the step is needed: {why_unmet}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
         }
@@ -323,11 +323,11 @@ impl RunExecutor<'_> {
     ) -> ConditionPollResult {
         let now = self.draft.now;
         let next = self.just_arrived_probe_start().filter(|_| r#for.is_zero()).unwrap_or(now);
-        let first = || ConditionWaitState { next, ..ConditionWaitState::starting_at(now) };
-        let mut waiting = self.work.waits.remove(wait).unwrap_or_else(first);
+        let new_wait = || ConditionWaitState { next, ..ConditionWaitState::starting_at(now) };
+        let mut waiting = self.work.waits.remove(wait).unwrap_or_else(new_wait);
         self.suspend_wait_timeout(run, &mut waiting);
         self.work.waits.insert(wait.clone(), waiting.clone());
-        let deadline = waiting.began.after(timeout);
+        let deadline = waiting.timeout_from.after(timeout);
         self.draft.wake_at(deadline);
         if now < waiting.next {
             self.draft.wake_at(waiting.next);
@@ -362,25 +362,25 @@ impl RunExecutor<'_> {
             }
             Ok(false) => {
                 is_false = true;
-                (waiting.true_since, waiting.missed) = (None, CONDITION_FALSE_MESSAGE.to_owned());
+                (waiting.true_since, waiting.why_unmet) = (None, CONDITION_FALSE_MESSAGE.to_owned());
             }
             Err(EvalError::Reply { message, .. }) => {
                 self.work.waits.remove(wait);
                 return ConditionPollResult::Failed(message.clone());
             }
             Err(error) => {
-                (waiting.true_since, waiting.missed) = (None, self.explain_eval_error(error));
+                (waiting.true_since, waiting.why_unmet) = (None, self.explain_eval_error(error));
             }
         }
         self.draft.wake_at(waiting.next);
         self.work.waits.insert(wait.clone(), waiting.clone());
         match self.time_out_if_overdue(wait, &waiting, deadline) {
             ConditionPollResult::Later if is_false => ConditionPollResult::False,
-            read @ (ConditionPollResult::Later
+            result @ (ConditionPollResult::Later
             | ConditionPollResult::True
             | ConditionPollResult::False
             | ConditionPollResult::Late(_)
-            | ConditionPollResult::Failed(_)) => read,
+            | ConditionPollResult::Failed(_)) => result,
         }
     }
 
@@ -394,20 +394,20 @@ impl RunExecutor<'_> {
             return ConditionPollResult::Later;
         }
         self.work.waits.remove(wait);
-        ConditionPollResult::Late(waiting.missed.clone())
+        ConditionPollResult::Late(waiting.why_unmet.clone())
     }
 }
 
 impl ConditionWaitState {
     pub(super) fn starting_at(now: Time) -> Self {
-        let missed = "no conclusive probe arrived in time".to_owned();
-        Self { since: now, began: now, true_since: None, next: now, missed }
+        let why_unmet = "no conclusive probe arrived in time".to_owned();
+        Self { since: now, timeout_from: now, true_since: None, next: now, why_unmet }
     }
 }
 
-fn timeout_failure(timeout: Duration, reason: &str, missed: &str) -> Failure {
+fn timeout_failure(timeout: Duration, reason: &str, why_unmet: &str) -> Failure {
     let detail =
-        if missed == CONDITION_FALSE_MESSAGE { String::new() } else { format!(" ({missed})") };
+        if why_unmet == CONDITION_FALSE_MESSAGE { String::new() } else { format!(" ({why_unmet})") };
     Failure::new(
         ErrorKind::Timeout,
         format!("timed out after {}: {reason}{detail}", format_duration(timeout)),
@@ -417,8 +417,8 @@ fn timeout_failure(timeout: Duration, reason: &str, missed: &str) -> Failure {
 /// A loop's items without duplicates: members in inventory order, then other names sorted. Fails unless the whole value
 /// is a list of names.
 fn ordered_loop_items(value: &Value, plan: &Plan) -> Result<Vec<Arc<str>>, String> {
-    let wrong = |found: &Value| format!("is {}, expected a list of names", found.type_name());
-    let names = value.as_list().ok_or_else(|| wrong(value))?;
+    let type_error = |found: &Value| format!("is {}, expected a list of names", found.type_name());
+    let names = value.as_list().ok_or_else(|| type_error(value))?;
     let name = |item: &Value| {
         let name = item.as_str().map(Arc::from);
         name.ok_or_else(|| format!("has {} in its list, expected names", item.type_name()))
@@ -429,7 +429,7 @@ fn ordered_loop_items(value: &Value, plan: &Plan) -> Result<Vec<Arc<str>>, Strin
     if items.len() > LOOP_ITEMS_MAX {
         return Err(format!("has {} items, more than {LOOP_ITEMS_MAX}", items.len()));
     }
-    let place = |item: &Arc<str>| plan.members.iter().position(|name| name.as_str() == &**item);
-    items.sort_by_key(|item| place(item).unwrap_or(usize::MAX));
+    let inventory_position = |item: &Arc<str>| plan.members.iter().position(|name| name.as_str() == &**item);
+    items.sort_by_key(|item| inventory_position(item).unwrap_or(usize::MAX));
     Ok(items)
 }

@@ -41,19 +41,19 @@ pub(super) struct InFlightRunWork {
     pub(super) previews: Option<ChangePreviews>,
     /// The steps whose safety checks have passed since the run was last interrupted. The value is the member's WAL
     /// position, if it must be journalled with the step for a later check.
-    pub(super) cleared: BTreeMap<Path, Option<Value>>,
+    pub(super) passed_safety_checks: BTreeMap<Path, Option<Value>>,
     /// The `foreach` iterations for which the loop's `until` condition was just found false, so the loop continues.
-    pub(super) checked: BTreeSet<Path>,
+    pub(super) checked_iterations: BTreeSet<Path>,
     /// The run's last probe, which may have no result.
     pub(super) probe: Option<RunObservation>,
     /// The time from which the age of the run's last probe is measured. Kept when `probe` is cleared.
-    pub(super) seen_until: Time,
+    pub(super) probe_age_from: Time,
     /// How often each step was restarted because the run's last probe was too old.
     pub(super) restarts: BTreeMap<Path, u8>,
     /// The steps that wait for a conclusive probe.
-    pub(super) missed: BTreeMap<ProbePurpose, ConclusiveProbeWait>,
+    pub(super) conclusive_probe_waits: BTreeMap<ProbePurpose, ConclusiveProbeWait>,
     /// How often each call missed its deadline to start.
-    pub(super) late: BTreeMap<CallSite, u32>,
+    pub(super) missed_start_deadlines: BTreeMap<CallSite, u32>,
     /// When `Cell::step` last ran, if the run was working then. A long gap since this time shows that quorate stalled.
     pub(super) last_working_at: Option<Time>,
     /// The calls whose target was read before an interruption. That reading is stale, so it must be taken again.
@@ -69,8 +69,8 @@ pub(super) struct InFlightRunWork {
 impl InFlightRunWork {
     /// The call in flight at `place`. A call that was prepared before an interruption is dropped.
     pub(super) fn call_at(&mut self, place: &CallSite) -> Option<InFlightCall> {
-        let is_read = !matches!(self.calls.get(place), Some(InFlightCall::Reading(_)));
-        if is_read && self.outdated.remove(place) && self.calls.get(place)?.is_not_started() {
+        let has_finished_reading = !matches!(self.calls.get(place), Some(InFlightCall::Reading(_)));
+        if has_finished_reading && self.outdated.remove(place) && self.calls.get(place)?.is_not_started() {
             self.calls.remove(place);
         }
         self.calls.get(place).cloned()
@@ -145,13 +145,14 @@ pub(super) enum WaitKey {
 /// The state of a polled condition.
 #[derive(Clone, Debug)]
 pub(super) struct ConditionWaitState {
+    /// When the wait began.
     pub(super) since: Time,
     /// When the wait's timeout began to count. It moves forward while a host is unreachable, to suspend the timeout.
-    pub(super) began: Time,
+    pub(super) timeout_from: Time,
     /// Since when the condition has been true.
     pub(super) true_since: Option<Time>,
     /// When to evaluate it next.
     pub(super) next: Time,
     /// Why it was not true at the last evaluation.
-    pub(super) missed: String,
+    pub(super) why_unmet: String,
 }

@@ -13,14 +13,14 @@ use crate::{
 impl RunExecutor<'_> {
     /// Clears `still_running` in the failure of an action that only affects notifications, such as a note or a silence.
     /// With that flag set, the run would wait for an operator to check the call.
-    pub(super) fn soften_incidental_failure(
+    pub(super) fn clear_still_running_of_notification(
         &self,
         run: RunId,
         place: &CallSite,
         failure: Failure,
     ) -> Failure {
-        let is_incidental = self.stored_call(run, place).is_some_and(|(it, _)| it.is_incidental);
-        Failure { still_running: failure.still_running && !is_incidental, ..failure }
+        let only_affects_notifications = self.stored_call(run, place).is_some_and(|(traits, _)| traits.is_incidental);
+        Failure { still_running: failure.still_running && !only_affects_notifications, ..failure }
     }
 
     /// Edits a call that creates an Alertmanager silence, so that it omits the alerts that trigger any response. They
@@ -28,13 +28,13 @@ impl RunExecutor<'_> {
     /// block the next repair and its pages.
     pub(super) fn exclude_signals_from_silence(&self, call: &mut Call) {
         let setup = &self.draft.cell.setup;
-        if !setup.catalogue.get(call.action.as_str()).is_some_and(|row| row.silences) {
+        if !setup.catalogue.get(call.action.as_str()).is_some_and(|spec| spec.silences) {
             return;
         }
-        let is_heard =
+        let may_trigger_response =
             |name: &Value| name.as_str().is_none_or(|name| setup.rules.may_match_alert_name(name));
         let names = call.args.get("alerts").and_then(Value::as_list).unwrap_or_default();
-        let (spared, rest): (Vec<_>, Vec<_>) = names.iter().cloned().partition(is_heard);
+        let (spared, rest): (Vec<_>, Vec<_>) = names.iter().cloned().partition(may_trigger_response);
         if !spared.is_empty() {
             call.args.insert("alerts".into(), Value::list(rest));
             call.args.insert("spared".into(), Value::list(spared));

@@ -38,9 +38,9 @@ impl RunExecutor<'_> {
         let (CallSite::Step(step), Some(run)) = (place, self.draft.cell.state.runs.get(&id)) else {
             return Some(Err(failure));
         };
-        let is_chance =
-            run.steps.get(step).is_some_and(|row| row.attempts <= CONNECTION_LOSS_ATTEMPTS_MAX);
-        if !is_chance || (failure.still_running && !run.repeats_automatically(step)) {
+        let has_attempts_left =
+            run.steps.get(step).is_some_and(|step_run| step_run.attempts <= CONNECTION_LOSS_ATTEMPTS_MAX);
+        if !has_attempts_left || (failure.still_running && !run.repeats_automatically(step)) {
             return Some(Err(failure));
         }
         let step = step.clone();
@@ -58,18 +58,18 @@ impl RunExecutor<'_> {
     /// anything, the run has not passed that point and can still roll back.
     pub(super) fn record_refusal_or_failure(&mut self, id: RunId, step: &Path, failure: Failure) {
         let run = self.draft.cell.state.runs.get(&id).filter(|run| run.unwind.is_none());
-        let is_final =
+        let is_irreversible =
             |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
-        let is_return = run.is_some_and(|run| {
-            run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_final)
+        let is_at_point_of_no_return = run.is_some_and(|run| {
+            run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_irreversible)
         });
         let is_refused = failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard;
         // A controller or an API server that turns the first request down has changed nothing either.
-        let is_turned_down = (failure.did_nothing || failure.kind == ErrorKind::Denied)
+        let is_first_request_rejected = (failure.did_nothing || failure.kind == ErrorKind::Denied)
             && !failure.may_be_transient()
             && run.is_some_and(|run| {
                 run.past_return.as_ref() == Some(step)
-                    && run.steps.get(step).is_some_and(|row| row.attempts == 1)
+                    && run.steps.get(step).is_some_and(|step_run| step_run.attempts == 1)
                     && run.plan.step(step).is_some_and(|step| {
                         matches!(&step.kind, StepKind::Action(call)
                             if matches!(self.draft.cell.role_of(call), Some(Role::PowerOff | Role::Taint)))
@@ -78,8 +78,8 @@ impl RunExecutor<'_> {
         if is_refused {
             self.end_attestation_of_live_member(id, step, &failure.message);
         }
-        if !(is_turned_down || (is_return && is_refused)) {
-            return self.record_failed_attempt(id, step, failure, false);
+        if !(is_first_request_rejected || (is_at_point_of_no_return && is_refused)) {
+            return self.record_failed_attempt(id, step, failure, /* failed_before_start */ false);
         }
         let (step, finding) = (step.clone(), failure.message.clone());
         self.record_run_event(id, RunEvent::StepDisproved { step: step.clone(), finding });
@@ -113,7 +113,7 @@ impl RunExecutor<'_> {
     /// The deadline for starting a call that is decided now. The time allowed grows whenever the call misses its
     /// deadline, so that a slow disk cannot block the call for ever.
     pub(super) fn call_start_deadline(&self, place: &CallSite) -> Time {
-        self.draft.now.after(READING_AGE_MAX * (self.work.late.get(place).unwrap_or(&0) + 1))
+        self.draft.now.after(READING_AGE_MAX * (self.work.missed_start_deadlines.get(place).unwrap_or(&0) + 1))
     }
 
     /// Treats a long gap between calls of `Cell::step` as an interruption. While a run is working, those calls come
@@ -147,13 +147,13 @@ impl RunExecutor<'_> {
         in_flight.was_interrupted = true;
         in_flight.evaluations.clear();
         in_flight.previews = None;
-        in_flight.cleared.clear();
+        in_flight.passed_safety_checks.clear();
         // No condition was evaluated during the interruption, so restart each wait's timeout, and the time for which
         // its condition has held.
         for waiting in in_flight.waits.values_mut() {
-            (waiting.began, waiting.true_since) = (self.draft.now, None);
+            (waiting.timeout_from, waiting.true_since) = (self.draft.now, None);
         }
-        let unbegun = in_flight.calls.iter().filter(|(_, one)| one.is_not_started());
-        in_flight.outdated.extend(unbegun.map(|(place, _)| place.clone()));
+        let unstarted = in_flight.calls.iter().filter(|(_, one)| one.is_not_started());
+        in_flight.outdated.extend(unstarted.map(|(place, _)| place.clone()));
     }
 }

@@ -32,15 +32,15 @@ impl Cell {
         else {
             return false;
         };
-        let answers = probe.evidence.members.iter();
-        let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
-        answers.any(|(name, status)| {
-            let is_built = if *name == chosen.member {
+        let statuses = probe.evidence.members.iter();
+        let mut statuses = statuses.filter_map(|(name, one)| Some((name, one.client.value()?)));
+        statuses.any(|(name, status)| {
+            let is_in_restored_cluster = if *name == chosen.member {
                 status.member_id != chosen.id || is_data_swapped_in(run)
             } else {
                 status.leader.is_some() && is_data_swapped_in(run) // An operator has added this member.
             };
-            is_built && Some(status.cluster_id) == run.built
+            is_in_restored_cluster && Some(status.cluster_id) == run.built
         })
     }
 }
@@ -56,10 +56,10 @@ impl RunExecutor<'_> {
     ) -> MadeProgress {
         let Some(survivor) = self.evaluate_template(run, at, survivor) else { return false };
         let Some(rebuilt) = self.evaluate_template(run, at, rebuilt) else { return false };
-        let fresh = self.freshness_cutoff();
-        let Some(probe) = self.probe_since(run, fresh) else { return false };
-        let known = survivor.and_then(|survivor| Ok((survivor, rebuilt?)));
-        let loss = match known {
+        let not_before = self.freshness_cutoff();
+        let Some(probe) = self.probe_since(run, not_before) else { return false };
+        let outputs = survivor.and_then(|survivor| Ok((survivor, rebuilt?)));
+        let loss = match outputs {
             Ok((survivor, rebuilt)) => {
                 self.loss_record_from_outputs(run, probe.as_deref(), &survivor, &rebuilt)
             }
@@ -97,9 +97,9 @@ impl RunExecutor<'_> {
         survivor: &Value,
         rebuilt: &Value,
     ) -> Result<LossRecord, String> {
-        let lacks = || "the survivor's or the rebuilt member's output lacks member, id or revision";
-        let chosen = SurvivorChoice::from_output(survivor).ok_or_else(lacks)?;
-        let rebuilt = RebuiltMember::from_output(rebuilt).ok_or_else(lacks)?;
+        let incomplete_output = || "the survivor's or the rebuilt member's output lacks member, id or revision";
+        let chosen = SurvivorChoice::from_output(survivor).ok_or_else(incomplete_output)?;
+        let rebuilt = RebuiltMember::from_output(rebuilt).ok_or_else(incomplete_output)?;
         let record = self.build_loss_record(run, probe, &chosen, vec![rebuilt.id]);
         Ok(LossRecord { restored_revision: rebuilt.revision, ..record })
     }
@@ -195,13 +195,13 @@ fn implied_survivor_choice(history: &ActionHistory<'_>) -> Option<SurvivorChoice
 
 /// Whether a step has moved restored data into place, and no `undo` or `finally` entry has moved any data since.
 fn is_data_swapped_in(run: &Run) -> bool {
-    let moves = |call: &ActionCall| call.traits.changes == ChangeScope::Data;
+    let moves_data = |call: &ActionCall| call.traits.changes == ChangeScope::Data;
     let is_done = |stage: &StepStatus| matches!(stage, StepStatus::Done { .. });
-    let done = run.steps.iter().filter(|(_, row)| is_done(&row.stage));
-    let is_put_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
-        |step| matches!(&step.kind, StepKind::Action(call) if moves(call) && !call.traits.fences),
+    let done = run.steps.iter().filter(|(_, step_run)| is_done(&step_run.stage));
+    let was_moved_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
+        |step| matches!(&step.kind, StepKind::Action(call) if moves_data(call) && !call.traits.fences),
     );
-    let undone = run.entries.iter().filter(|(_, row)| is_done(&row.stage));
-    let mut undone = undone.filter_map(|(key, _)| find_cleanup_entry(&run.plan, key));
-    is_put_in && !undone.any(|entry| moves(&entry.call))
+    let finished_cleanup = run.entries.iter().filter(|(_, step_run)| is_done(&step_run.stage));
+    let mut finished_cleanup = finished_cleanup.filter_map(|(key, _)| find_cleanup_entry(&run.plan, key));
+    was_moved_in && !finished_cleanup.any(|entry| moves_data(&entry.call))
 }

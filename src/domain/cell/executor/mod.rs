@@ -145,8 +145,8 @@ impl<'d> RunExecutor<'d> {
 
     fn take_turn(&mut self, run: &Run) -> MadeProgress {
         // An abandoned run must end even if its cluster was removed from the inventory. Its calls then simply fail.
-        let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
-        if self.draft.cell.setup.is_retired && !is_given_up {
+        let is_abandoned = run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
+        if self.draft.cell.setup.is_retired && !is_abandoned {
             let why = format!(
                 "Cluster {} is no longer in the inventory, so the run cannot continue. Restore its inventory entry, \
                  then resume or abandon the run.",
@@ -166,18 +166,18 @@ impl<'d> RunExecutor<'d> {
         if self.draft.cell.needs_admission(run) {
             return self.cancel_if_queued_too_long(run);
         }
-        let checked = self.work.checked.clone();
-        let todos = next::next_work(run, &checked);
+        let checked_iterations = self.work.checked_iterations.clone();
+        let todos = next::next_work(run, &checked_iterations);
         todos.into_iter().any(|todo| self.execute_todo(run, todo))
             || self.cancel_on_orphaned_request(run)
     }
 
     fn execute_todo(&mut self, run: &Run, todo: WorkItem<'_>) -> MadeProgress {
         match todo {
-            WorkItem::Begin(at) => self.begin_step(run, &at, false),
+            WorkItem::Begin(at) => self.begin_step(run, &at, /* is_retry */ false),
             WorkItem::Retry(at, not_before) => {
                 self.is_due_else_schedule(Self::next_retry_time(run, &at, not_before))
-                    && self.begin_step(run, &at, true)
+                    && self.begin_step(run, &at, /* is_retry */ true)
             }
             WorkItem::Resolve(at) => self.resolve_in_doubt_step(run, &at),
             WorkItem::Expand(at) => self.expand_step(run, &at),
@@ -213,20 +213,20 @@ impl<'d> RunExecutor<'d> {
     /// The warning for a run that parks while its restored member is not serving.
     fn restored_member_warning(&self, run: &Run) -> Option<String> {
         run.past_return.as_ref().and(run.built)?;
-        let own = Self::chosen_survivor(run)?.member;
-        let of_run = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
+        let survivor = Self::chosen_survivor(run)?.member;
+        let run_probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
         let status = || {
-            of_run
+            run_probe
                 .or(self.draft.cell.last_observation())?
                 .evidence
                 .members
-                .get(&own)?
+                .get(&survivor)?
                 .client
                 .value()
         };
         status().is_none_or(|status| status.leader.is_none()).then(|| {
             format!(
-                "{own} holds the rebuilt cluster. Do not build another until {own} is down and cannot start, \
+                "{survivor} holds the rebuilt cluster. Do not build another until {survivor} is down and cannot start, \
                  including at boot"
             )
         })
@@ -264,18 +264,18 @@ impl<'d> RunExecutor<'d> {
         if outcome == Outcome::Undone && run.approval_failure().is_some() {
             outcome = Outcome::Cancelled;
         } else if outcome == Outcome::Undone {
-            let fresh = self.freshness_cutoff();
-            let Some(probe) = self.probe_since(run, fresh) else { return false };
+            let not_before = self.freshness_cutoff();
+            let Some(probe) = self.probe_since(run, not_before) else { return false };
             let run_subject = self.draft.cell.subject_of_run(run);
-            let is_back = |probe: &Observation| {
+            let has_recovered = |probe: &Observation| {
                 run_subject.fault_domain().is_back(
                     &self.draft.cell,
                     Some(probe),
                     &run_subject.subject,
                 ) && !self.is_fault_still_confirmed(run.id, Some(probe))
             };
-            let is_anothers = |probe: &Observation| self.draft.cell.foreign_claim(probe).is_some();
-            if probe.is_some_and(|probe| is_back(&probe) || is_anothers(&probe)) {
+            let is_claimed_by_other_server = |probe: &Observation| self.draft.cell.foreign_claim(probe).is_some();
+            if probe.is_some_and(|probe| has_recovered(&probe) || is_claimed_by_other_server(&probe)) {
                 outcome = Outcome::Cancelled;
             }
         }
@@ -299,12 +299,12 @@ impl<'d> RunExecutor<'d> {
     /// Returns whether the run may have called an action whose writes are known to survive a rollback.
     fn note_lasting_changes(&self, id: RunId, message: &mut String) -> bool {
         let run = self.draft.cell.state.runs.get(&id);
-        let Some((step, is_known)) = run.and_then(|run| self.draft.cell.lasting_change(run)) else {
+        let Some((step, is_known_to_last)) = run.and_then(|run| self.draft.cell.lasting_change(run)) else {
             return false;
         };
         let cause = message.trim_end_matches('.');
         *message = format!("{cause}. The changes of step {step} cannot be rolled back.");
-        is_known
+        is_known_to_last
     }
 
     fn finish_run(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {
@@ -324,8 +324,8 @@ impl<'d> RunExecutor<'d> {
         self.draft.observer().schedule_full_probe();
     }
 
-    /// Whether the run's response still confirms the fault, by `probe` or else the last probe. A manual run without a
-    /// response counts as confirmed unless it destroys data.
+    /// Whether the run's response still confirms the fault, by `probe` or else the last probe. A manual run counts as
+    /// confirmed if it destroys nothing, or if it has no response and is not a rebuild.
     fn is_fault_still_confirmed(&self, run: RunId, probe: Option<&Observation>) -> bool {
         let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
         if run.incident.is_none() && run.plan.destroys == DestructionLevel::Nothing {
@@ -345,11 +345,11 @@ impl<'d> RunExecutor<'d> {
             return self.store_reading(&place, result);
         }
         // A result from a finished run, or from before a restart, matches no call. The call is requested again if needed.
-        let Some(under_way) = self.work.calls.remove(&place) else { return };
-        if matches!(under_way, InFlightCall::Reading(_)) && !self.is_still_due(run, &place) {
+        let Some(in_flight) = self.work.calls.remove(&place) else { return };
+        if matches!(in_flight, InFlightCall::Reading(_)) && !self.is_still_due(run, &place) {
             return; // The run has moved on since the read was requested.
         }
-        match (under_way, result) {
+        match (in_flight, result) {
             (InFlightCall::Reading(call), ActionPhaseOutcome::Before(result)) => {
                 self.apply_target_reading(run, place, call, result);
             }
@@ -359,7 +359,7 @@ impl<'d> RunExecutor<'d> {
             }
             (InFlightCall::Acting, ActionPhaseOutcome::Unbegun(why)) => {
                 self.resume_after_interruption();
-                *self.work.late.entry(place.clone()).or_default() += 1;
+                *self.work.missed_start_deadlines.entry(place.clone()).or_default() += 1;
                 self.record_call_not_started(run, place, why);
             }
             (InFlightCall::Probing(call), ActionPhaseOutcome::Probed(probed)) => {
@@ -380,7 +380,7 @@ impl<'d> RunExecutor<'d> {
     /// Whether the step or entry at `place` is still due.
     fn is_still_due(&self, run: RunId, place: &CallSite) -> bool {
         let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
-        next::next_work(run, &self.work.checked).iter().any(|todo| match place {
+        next::next_work(run, &self.work.checked_iterations).iter().any(|todo| match place {
             CallSite::Step(step) => todo.step_to_begin() == Some(step),
             CallSite::Entry(entry) => todo.entry() == Some(entry),
             CallSite::Reading(..) => false,

@@ -26,34 +26,34 @@ const INCONCLUSIVE_PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Whether a probe is inconclusive about a voter: it is unknown whether the voter is alive, or the voter is down and
 /// the probe shows neither that its data is present nor that it is permanently lost.
 pub(super) fn is_inconclusive(state: &MemberState) -> bool {
-    let has_fate = state.data == Some(DataState::Present) || state.permanence.is_some();
-    state.voter && !state.quiesced && state.alive.is_none_or(|alive| !alive && !has_fate)
+    let is_data_state_known = state.data == Some(DataState::Present) || state.permanence.is_some();
+    state.voter && !state.quiesced && state.alive.is_none_or(|alive| !alive && !is_data_state_known)
 }
 
 impl RunExecutor<'_> {
-    /// Returns the probe on which to base an approval request or, if `approved` holds an approval's digest, the probe
-    /// to validate that approval against. `None` while waiting.
+    /// Returns the probe on which to base an approval request or, if `approved_digest` is set, the probe to validate
+    /// that approval against. `None` while waiting.
     pub(super) fn probe_for_approval(
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
         not_before: Time,
-        approved: Option<&str>,
+        approved_digest: Option<&str>,
     ) -> Option<MaybeObservation> {
-        let need = ProbePurpose::Consent(at.path.clone());
-        let probe = self.probe_until(run, &need, not_before, |executor, probe| {
-            let is_settled = || {
+        let purpose = ProbePurpose::Consent(at.path.clone());
+        let probe = self.probe_until(run, &purpose, not_before, |executor, probe| {
+            let has_majority_or_passes_guards = || {
                 probe.judgement.is_majority_alive()
                     || executor
-                        .recheck_guards(run, probe, Self::chosen_survivor(run).as_ref(), true)
+                        .recheck_guards(run, probe, Self::chosen_survivor(run).as_ref(), /* skip_approver_guards */ true)
                         .is_ok()
             };
             (!probe.judgement.members.values().any(is_inconclusive)
-                && (approved.is_some() || is_settled()))
-                || approved
+                && (approved_digest.is_some() || has_majority_or_passes_guards()))
+                || approved_digest
                     .is_some_and(|digest| executor.matches_approval_digest(run, probe, digest))
         })?;
-        self.work.missed.remove(&need);
+        self.work.conclusive_probe_waits.remove(&purpose);
         Some(probe)
     }
 
@@ -66,31 +66,31 @@ impl RunExecutor<'_> {
         self.approval_digest(run, probe, Self::chosen_survivor(run).as_ref()) == digest
     }
 
-    /// The first probe that passes `is_good`, or the last one after `INCONCLUSIVE_PROBE_TIMEOUT`. `None` while waiting.
-    /// Only a rebuild before its point of no return retries.
+    /// The first probe that passes `is_acceptable`, or the last one after `INCONCLUSIVE_PROBE_TIMEOUT`. `None` while
+    /// waiting. Only a rebuild before its point of no return retries.
     pub(super) fn probe_until(
         &mut self,
         run: &Run,
-        need: &ProbePurpose,
+        purpose: &ProbePurpose,
         not_before: Time,
-        is_good: impl Fn(&Self, &Observation) -> bool,
+        is_acceptable: impl Fn(&Self, &Observation) -> bool,
     ) -> Option<MaybeObservation> {
-        let next = self.work.missed.get(need).and_then(|missed| missed.next);
+        let next = self.work.conclusive_probe_waits.get(purpose).and_then(|wait| wait.next);
         if next.is_some_and(|next| !self.is_due_else_schedule(next)) {
             return None;
         }
         let probe = self.probe_since(run, next.map_or(not_before, |next| next.max(not_before)))?;
-        if !is_cancellable_rebuild(run) || probe.as_ref().is_some_and(|probe| is_good(self, probe))
+        if !is_cancellable_rebuild(run) || probe.as_ref().is_some_and(|probe| is_acceptable(self, probe))
         {
             return Some(probe);
         }
         let (now, next) = (self.draft.now, self.draft.now.after(POLL_INTERVAL));
-        let missed = self.work.missed.entry(need.clone());
-        let missed = missed.or_insert(ConclusiveProbeWait { since: now, next: None });
-        if now.since(missed.since) >= INCONCLUSIVE_PROBE_TIMEOUT {
+        let wait = self.work.conclusive_probe_waits.entry(purpose.clone());
+        let wait = wait.or_insert(ConclusiveProbeWait { since: now, next: None });
+        if now.since(wait.since) >= INCONCLUSIVE_PROBE_TIMEOUT {
             return Some(probe);
         }
-        missed.next = Some(next);
+        wait.next = Some(next);
         self.draft.wake_at(next);
         None
     }

@@ -48,7 +48,7 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        again: bool,
+        is_retry: bool,
     ) -> MadeProgress {
         let place = CallSite::Step(at.path.clone());
         if run.is_awaiting_approval() {
@@ -63,14 +63,14 @@ impl RunExecutor<'_> {
             }
             None => {}
         }
-        if !again && let Some(failure) = self.run_timeout_failure(run) {
+        if !is_retry && let Some(failure) = self.run_timeout_failure(run) {
             self.fail_unstarted(run, at, failure);
             return true;
         }
         // Evaluate `when` again if the step never started. An earlier attempt may have failed because `when` was
         // unknown.
-        let first = run.steps.get(&at.path).is_none_or(|row| !row.started);
-        if (first || run.may_skip_again(&at.path)) && !self.has_pending_wait(&place) {
+        let is_first_attempt = run.steps.get(&at.path).is_none_or(|step_run| !step_run.started);
+        if (is_first_attempt || run.may_skip_again(&at.path)) && !self.has_pending_wait(&place) {
             match self.evaluate_step_condition(run, at) {
                 Some(true) => {}
                 Some(false) => return true,
@@ -120,10 +120,10 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
     ) -> Option<bool> {
         let Some(when) = &at.step.when else { return Some(true) };
-        let (wait, patience) =
+        let (wait, timeout) =
             (WaitKey::When(at.path.clone()), UNKNOWN_WHEN_TIMEOUT.min(at.step.timeout));
-        match self.evaluate_until_known(run, at, (wait, patience), when.source(), |names| {
-            when.eval_bool(names)
+        match self.evaluate_until_known(run, at, (wait, timeout), when.source(), |bindings| {
+            when.eval_bool(bindings)
         })? {
             Ok(true) => Some(true),
             Ok(false) => {
@@ -179,21 +179,21 @@ impl RunExecutor<'_> {
                 return true;
             }
         };
-        let row = run.steps.get(&at.path);
-        let mut call = self.make_call(run, action, args, row);
+        let step_run = run.steps.get(&at.path);
+        let mut call = self.make_call(run, action, args, step_run);
         self.draft.cell.add_retention_args(&mut call, self.draft.now);
         let approved = run.approved_change(&at.path).and_then(|change| change.deletes.as_ref());
         call.approved_uids = approved.map(|all| all.iter().map(|(_, uid)| uid.clone()).collect());
         if action.traits.chooses {
-            self.add_observed_state(&mut call);
+            self.add_last_known_state(&mut call);
         } else if action.traits.is_final && action.traits.changes == ChangeScope::Membership {
             self.add_follower_ids(&mut call);
         }
         let place = CallSite::Step(at.path.clone());
         // On a retry, reuse the target's state as journalled before the first attempt. A new reading would include that
         // attempt's effects.
-        let known = row.filter(|row| row.started).and_then(|row| Value::from_json(&row.before));
-        if let Some(before) = known {
+        let journalled_before = step_run.filter(|step_run| step_run.started).and_then(|step_run| Value::from_json(&step_run.before));
+        if let Some(before) = journalled_before {
             let ready = InFlightCall::Ready { call, before, since: self.draft.now };
             self.work.calls.insert(place, ready);
             return true;
@@ -216,10 +216,10 @@ impl RunExecutor<'_> {
                 self.work.calls.insert(place, ready);
             }
             (Err(failure), CallSite::Step(step)) => {
-                self.record_failed_attempt(run, &step, failure, true);
+                self.record_failed_attempt(run, &step, failure, /* failed_before_start */ true);
             }
             (Err(failure), CallSite::Entry(entry)) => {
-                self.record_entry_failure(run, &entry, failure, true);
+                self.record_entry_failure(run, &entry, failure, /* failed_before_start */ true);
             }
             (Err(_), CallSite::Reading(..)) => {}
         }
@@ -253,12 +253,12 @@ impl RunExecutor<'_> {
             fields.insert(ActionHistory::WAL_FIELD.into(), wal.to_json());
         }
         // Estimate the loss at the first attempt and journal it. A retry would already see the rebuilt cluster.
-        let is_passed = at.step.irreversible && run.past_return.is_none();
-        let chosen = Self::chosen_survivor(run).filter(|_| is_passed);
+        let passes_point_of_no_return = at.step.irreversible && run.past_return.is_none();
+        let chosen = Self::chosen_survivor(run).filter(|_| passes_point_of_no_return);
         let loss = self.estimate_loss(chosen.as_ref()).map(Box::new);
         let started = RunEvent::StepStarted {
             step: at.path.clone(),
-            attempt: run.steps.get(&at.path).map_or(0, |row| row.attempts) + 1,
+            attempt: run.steps.get(&at.path).map_or(0, |step_run| step_run.attempts) + 1,
             args: args_to_json(call),
             before: journalled,
             quiesced,
@@ -266,7 +266,7 @@ impl RunExecutor<'_> {
             loss,
         };
         self.record_run_event(run.id, started);
-        let (key, what) = (
+        let (key, phase) = (
             CallKey { run: run.id, place: CallSite::Step(at.path.clone()) },
             CallPhase::Act(before.clone()),
         );
@@ -274,7 +274,7 @@ impl RunExecutor<'_> {
         self.emit_call_effect(ActionCallRequest {
             key,
             call,
-            phase: what,
+            phase,
             timeout,
             begin_by,
             stale_at,
@@ -288,28 +288,28 @@ impl RunExecutor<'_> {
         run: RunId,
         place: CallSite,
         call: &Call,
-        what: CallPhase,
+        phase: CallPhase,
         timeout: Duration,
     ) {
         let (key, call) = (CallKey { run, place }, call.clone());
         self.emit_call_effect(ActionCallRequest {
             key,
             call,
-            phase: what,
+            phase,
             timeout,
             begin_by: None,
             stale_at: None,
         });
     }
 
-    pub(super) fn emit_call_effect(&mut self, wanted: ActionCallRequest) {
-        let under_way = match &wanted.phase {
-            CallPhase::Before => InFlightCall::Reading(wanted.call.clone()),
+    pub(super) fn emit_call_effect(&mut self, request: ActionCallRequest) {
+        let in_flight = match &request.phase {
+            CallPhase::Before => InFlightCall::Reading(request.call.clone()),
             CallPhase::Act(_) => InFlightCall::Acting,
-            CallPhase::Probe(_) => InFlightCall::Probing(wanted.call.clone()),
+            CallPhase::Probe(_) => InFlightCall::Probing(request.call.clone()),
         };
-        self.work.calls.insert(wanted.key.place.clone(), under_way);
-        self.draft.effects.push(Effect::Call(Box::new(wanted)));
+        self.work.calls.insert(request.key.place.clone(), in_flight);
+        self.draft.effects.push(Effect::Call(Box::new(request)));
     }
 
     /// Records that a call which was journalled as started never began. It can then be retried without first checking
@@ -335,7 +335,7 @@ impl RunExecutor<'_> {
         result: Result<CallSuccess, Failure>,
     ) {
         let Some(result) = self.retry_if_connection_lost(run, place, result) else { return };
-        let result = result.map_err(|failure| self.soften_incidental_failure(run, place, failure));
+        let result = result.map_err(|failure| self.clear_still_running_of_notification(run, place, failure));
         match (place, result) {
             (_, Err(failure))
                 if failure.still_running
@@ -362,7 +362,7 @@ impl RunExecutor<'_> {
             }
             (CallSite::Entry(entry), Ok(done)) => self.record_entry_done(run, entry, &done),
             (CallSite::Entry(entry), Err(failure)) => {
-                self.record_entry_failure(run, entry, failure, false);
+                self.record_entry_failure(run, entry, failure, /* failed_before_start */ false);
             }
             (CallSite::Reading(..), _) => {}
         }
@@ -379,8 +379,8 @@ impl RunExecutor<'_> {
         if self.is_call_prepared(&place) {
             self.work.calls.remove(&place);
         }
-        if let Some(under_way) = self.work.calls.get(&place) {
-            if matches!(under_way, InFlightCall::Acting)
+        if let Some(in_flight) = self.work.calls.get(&place) {
+            if matches!(in_flight, InFlightCall::Acting)
                 && run.unwind.is_some()
                 && is_interruptible_by_rollback(at)
             {
@@ -388,7 +388,7 @@ impl RunExecutor<'_> {
             }
             return false;
         }
-        let Some(row) = run.steps.get(&at.path) else { return false };
+        let Some(step_run) = run.steps.get(&at.path) else { return false };
         let StepKind::Action(action) = &at.step.kind else {
             let finding = "the step has no side effects".to_owned();
             let event = RunEvent::StepDisproved { step: at.path.clone(), finding };
@@ -397,9 +397,9 @@ impl RunExecutor<'_> {
         };
         // A step whose outcome only an operator can check is repeated once an operator resumes the run. A rollback
         // proceeds without waiting for that check.
-        let is_told = run.unwind.is_some() || row.is_resumed_since_attempt();
+        let is_resumed_or_unwinding = run.unwind.is_some() || step_run.is_resumed_since_attempt();
         match action.traits.on_resume {
-            OnResume::Park if !is_told => {
+            OnResume::Park if !is_resumed_or_unwinding => {
                 let why =
                     "quorate cannot check this step and never repeats it automatically. Check the result yourself, \
                      because resuming the run repeats the step".to_owned();
@@ -408,14 +408,14 @@ impl RunExecutor<'_> {
             }
             OnResume::Rerun | OnResume::Park => {
                 // The step is repeated, or rolled back as if it had completed.
-                let failure = if let StepStatus::Failed { failure, .. } = &row.stage {
+                let failure = if let StepStatus::Failed { failure, .. } = &step_run.stage {
                     failure.clone() // Keep the original failure during a rollback.
                 } else {
                     let text = "The step was interrupted before its result was known.";
                     Failure::new(ErrorKind::Other, text)
                 };
-                let last = run.unwind.is_some();
-                let event = RunEvent::StepFailed { step: at.path.clone(), failure, last };
+                let is_last_attempt = run.unwind.is_some();
+                let event = RunEvent::StepFailed { step: at.path.clone(), failure, last: is_last_attempt };
                 self.record_run_event(run.id, event);
                 true
             }
@@ -427,8 +427,8 @@ impl RunExecutor<'_> {
                 if !self.is_due_else_schedule(next) {
                     return false;
                 }
-                let call = self.make_call(run, action, args_from_json(&row.args), Some(row));
-                let before = Value::from_json(&row.before).unwrap_or(Value::Null);
+                let call = self.make_call(run, action, args_from_json(&step_run.args), Some(step_run));
+                let before = Value::from_json(&step_run.before).unwrap_or(Value::Null);
                 self.request_call(run.id, place, &call, CallPhase::Probe(before), at.step.timeout);
                 false
             }
@@ -447,7 +447,7 @@ impl RunExecutor<'_> {
             self.apply_entry_effect_check(run, place, call, probed);
             return;
         };
-        let Some(found) = self.draft.cell.state.runs.get(&run).cloned() else { return };
+        let Some(run_state) = self.draft.cell.state.runs.get(&run).cloned() else { return };
         let event = match probed {
             InterruptedCallStatus::Done(done) => {
                 let Some((traits, call)) = self.stored_call(run, place) else { return };
@@ -456,13 +456,13 @@ impl RunExecutor<'_> {
             InterruptedCallStatus::NotDone { finding } => {
                 RunEvent::StepDisproved { step: step.clone(), finding }
             }
-            InterruptedCallStatus::Unknown(why) if found.unwind.is_some() => {
+            InterruptedCallStatus::Unknown(why) if run_state.unwind.is_some() => {
                 // During a rollback, undo any step that may have taken effect.
                 let failure = Failure::new(ErrorKind::Other, why);
                 RunEvent::StepFailed { step: step.clone(), failure, last: true }
             }
             InterruptedCallStatus::Unknown(why) => {
-                match self.handle_unknown_outcome(&found, step, why) {
+                match self.handle_unknown_outcome(&run_state, step, why) {
                     Some(event) => event,
                     None => return,
                 }
@@ -476,8 +476,8 @@ impl RunExecutor<'_> {
     /// harmless. Otherwise the check is repeated until the step's timeout, because the usual causes, a booting host or
     /// an election, end soon.
     fn handle_unknown_outcome(&mut self, run: &Run, step: &Path, why: String) -> Option<RunEvent> {
-        let is_forgiven = run.steps.get(step).is_some_and(StepRun::is_resumed_since_attempt);
-        if run.repeats_automatically(step) || (is_forgiven && run.repeats_on_resume(step)) {
+        let was_resumed = run.steps.get(step).is_some_and(StepRun::is_resumed_since_attempt);
+        if run.repeats_automatically(step) || (was_resumed && run.repeats_on_resume(step)) {
             let failure = Failure::new(ErrorKind::Other, why);
             return Some(RunEvent::StepFailed { step: step.clone(), failure, last: false });
         }
@@ -488,14 +488,14 @@ impl RunExecutor<'_> {
         self.suspend_wait_timeout(run, &mut waiting);
         waiting.next = now.after(POLL_INTERVAL);
         self.work.waits.insert(wait, waiting.clone());
-        let late = run.plan.step(step).is_none_or(|of| now >= waiting.began.after(of.timeout));
-        late.then(|| RunEvent::StepDoubted { step: step.clone(), why })
+        let has_timed_out = run.plan.step(step).is_none_or(|planned| now >= waiting.timeout_from.after(planned.timeout));
+        has_timed_out.then(|| RunEvent::StepDoubted { step: step.clone(), why })
     }
 
     /// The action's traits and the journalled call of the step or cleanup entry at `place`.
     pub(super) fn stored_call(&self, run: RunId, place: &CallSite) -> Option<(ActionTraits, Call)> {
         let run = self.draft.cell.state.runs.get(&run)?;
-        let (action, row) = match place {
+        let (action, step_run) = match place {
             CallSite::Step(step) => {
                 let StepKind::Action(action) = &run.plan.step(step)?.kind else { return None };
                 (action, run.steps.get(step)?)
@@ -505,7 +505,7 @@ impl RunExecutor<'_> {
             }
             CallSite::Reading(..) => return None,
         };
-        let call = self.make_call(run, action, args_from_json(&row.args), Some(row));
+        let call = self.make_call(run, action, args_from_json(&step_run.args), Some(step_run));
         Some((action.traits.clone(), call))
     }
 }

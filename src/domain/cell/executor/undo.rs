@@ -58,9 +58,9 @@ impl RunExecutor<'_> {
             self.record_run_event(run.id, RunEvent::EntrySkipped { entry: key, why });
             return true;
         }
-        let itself = entry_self_value(run, at);
+        let self_value = entry_self_value(run, at);
         if let Some(when) = &entry.when {
-            match self.evaluate_entry_condition(run, at, &place, (when, &itself), entry.timeout) {
+            match self.evaluate_entry_condition(run, at, &place, (when, &self_value), entry.timeout) {
                 None => return false,
                 Some(Ok(true)) => {}
                 Some(Ok(false)) => {
@@ -74,7 +74,7 @@ impl RunExecutor<'_> {
                 }
             }
         }
-        let Some(filled) = self.evaluate_args(run, at, &entry.call.args, &[("self", itself)])
+        let Some(filled) = self.evaluate_args(run, at, &entry.call.args, &[("self", self_value)])
         else {
             return false;
         };
@@ -86,17 +86,17 @@ impl RunExecutor<'_> {
             }
         };
         let (action, traits) = (&entry.call.action, &entry.call.traits);
-        if let Err(wrong) = arguments::check_call(action, traits, &args, &run.plan) {
-            self.record_entry_in_doubt(run, key, wrong);
+        if let Err(error) = arguments::check_call(action, traits, &args, &run.plan) {
+            self.record_entry_in_doubt(run, key, error);
             return true;
         }
         // Skip a cleanup entry whose node was deleted or replaced. The exception is a `finally` entry that removes only
         // this run's own cordons, taints and pauses. That is safe on a new node, and some of those are on other
         // objects.
-        let is_own =
+        let removes_own_mark =
             self.draft.cell.mark_removal_call(run, &(key.clone(), entry), self.draft.now).is_some();
         let node = traits.node_argument().and_then(|name| args.get(name)?.as_str());
-        let node = node.filter(|_| !is_own || key.list == CleanupList::Undo);
+        let node = node.filter(|_| !removes_own_mark || key.list == CleanupList::Undo);
         if let Some(why) =
             node.and_then(|node| self.draft.cell.node_replaced_reason(&run.plan, node))
         {
@@ -125,7 +125,7 @@ impl RunExecutor<'_> {
         if self.draft.cell.is_disruptive(&entry.call) {
             self.draft.record_disruption(run, &call);
         }
-        let attempt = run.entries.get(&key).map_or(0, |row| row.attempts) + 1;
+        let attempt = run.entries.get(&key).map_or(0, |entry_run| entry_run.attempts) + 1;
         let started = RunEvent::EntryStarted {
             attempt,
             entry: key,
@@ -134,12 +134,12 @@ impl RunExecutor<'_> {
         };
         self.record_run_event(run.id, started);
         let stale_at = entry.when.as_ref().map(|_| self.call_start_deadline(&place));
-        let (key, what, timeout) =
+        let (key, phase, timeout) =
             (CallKey { run: run.id, place }, CallPhase::Act(before), entry.timeout);
         self.emit_call_effect(ActionCallRequest {
             key,
             call,
-            phase: what,
+            phase,
             timeout,
             begin_by: None,
             stale_at,
@@ -168,9 +168,9 @@ impl RunExecutor<'_> {
             }
             OnResume::Probe => {}
         }
-        let Some(row) = run.entries.get(&key) else { return false };
+        let Some(entry_run) = run.entries.get(&key) else { return false };
         let Some((_, call)) = self.stored_call(run.id, &place) else { return false };
-        let before = Value::from_json(&row.before).unwrap_or(Value::Null);
+        let before = Value::from_json(&entry_run.before).unwrap_or(Value::Null);
         self.request_call(run.id, place, &call, CallPhase::Probe(before), entry.timeout);
         false
     }
@@ -193,8 +193,8 @@ impl RunExecutor<'_> {
             InterruptedCallStatus::Done(done) => self.record_entry_done(run, key, &done),
             InterruptedCallStatus::NotDone { finding: why }
             | InterruptedCallStatus::Unknown(why) => {
-                let found = self.draft.cell.state.runs.get(&run);
-                let Some(entry) = found.and_then(|run| find_cleanup_entry(&run.plan, key)) else {
+                let run_state = self.draft.cell.state.runs.get(&run);
+                let Some(entry) = run_state.and_then(|run| find_cleanup_entry(&run.plan, key)) else {
                     return;
                 };
                 if entry.when.is_some() {
@@ -220,10 +220,10 @@ impl RunExecutor<'_> {
         run: RunId,
         key: &EntryKey,
         failure: Failure,
-        unstarted: bool,
+        failed_before_start: bool,
     ) {
-        let Some(found) = self.draft.cell.state.runs.get(&run) else { return };
-        let Some(entry) = find_cleanup_entry(&found.plan, key) else { return };
+        let Some(run_state) = self.draft.cell.state.runs.get(&run) else { return };
+        let Some(entry) = find_cleanup_entry(&run_state.plan, key) else { return };
         if entry.call.traits.is_incidental {
             self.record_run_event(
                 run,
@@ -231,19 +231,19 @@ impl RunExecutor<'_> {
             );
             return;
         }
-        let next = found.entries.get(key).map_or(1, StepRun::next_attempt_number);
-        let tries = if unstarted { next } else { next - 1 };
+        let next_attempt = run_state.entries.get(key).map_or(1, StepRun::next_attempt_number);
+        let attempts = if failed_before_start { next_attempt } else { next_attempt - 1 };
         // A booting host may answer the read and then refuse the action.
         let was_refused =
             failure.kind == ErrorKind::Unavailable && entry.call.traits.on_resume != OnResume::Park;
-        let is_away = if unstarted { failure.may_be_transient() } else { was_refused };
-        let is_unreached = is_away && !entry.call.traits.stateless;
-        let is_last = entry.retry.is_final_attempt(tries, &failure);
-        let is_given_up = found.unwind.as_ref().is_some_and(Unwind::is_abandoned)
-            || self.draft.cell.is_attested_since_step(found, key, self.draft.now);
-        let most = if is_given_up { ABANDONED_ATTEMPTS_MAX } else { UNREACHABLE_ATTEMPTS_MAX };
-        let last = is_last && !(is_unreached && tries < most);
-        let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };
+        let is_target_unavailable = if failed_before_start { failure.may_be_transient() } else { was_refused };
+        let may_wait_for_host = is_target_unavailable && !entry.call.traits.stateless;
+        let has_used_up_retries = entry.retry.is_final_attempt(attempts, &failure);
+        let is_abandoned_or_attested = run_state.unwind.as_ref().is_some_and(Unwind::is_abandoned)
+            || self.draft.cell.is_attested_since_step(run_state, key, self.draft.now);
+        let attempts_max = if is_abandoned_or_attested { ABANDONED_ATTEMPTS_MAX } else { UNREACHABLE_ATTEMPTS_MAX };
+        let is_last_attempt = has_used_up_retries && !(may_wait_for_host && attempts < attempts_max);
+        let event = RunEvent::EntryFailed { entry: key.clone(), failure, last: is_last_attempt };
         self.record_run_event(run, event);
     }
 
@@ -263,11 +263,11 @@ impl RunExecutor<'_> {
 /// The variable `self` in a cleanup entry's expressions: the output of the step that registered the entry, and whether
 /// that step changed anything.
 fn entry_self_value(run: &Run, at: &LocatedStep<'_>) -> Value {
-    let row = run.steps.get(&at.path);
-    let output = row.and_then(StepRun::output_for_cleanup);
+    let step_run = run.steps.get(&at.path);
+    let output = step_run.and_then(StepRun::output_for_cleanup);
     let output = output.and_then(|stored| at.step.kind.cleanup_output(stored));
     let mut fields: Vec<_> = output.map(|output| ("output", output)).into_iter().collect();
-    if let Some(StepStatus::Done { changed, .. }) = row.map(|row| &row.stage) {
+    if let Some(StepStatus::Done { changed, .. }) = step_run.map(|step_run| &step_run.stage) {
         fields.push(("changed", Value::Bool(*changed)));
     }
     Value::map(fields)

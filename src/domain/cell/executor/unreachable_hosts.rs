@@ -41,25 +41,25 @@ fn entry_member<'r>(run: &'r Run, key: &EntryKey) -> Option<&'r str> {
 impl Cell {
     /// An unreachable host whose member the run has worked on. `None` before the point of no return.
     fn awaited_unreachable_host(&self, run: &Run) -> Option<&HostName> {
-        let passed = run.steps.get(run.past_return.as_ref()?)?.order;
+        let no_return_order = run.steps.get(run.past_return.as_ref()?)?.order;
         let hosts = &self.last_observation()?.evidence.hosts;
-        let mut silent = hosts.iter().filter(|(_, host)| !host.reachable).peekable();
-        silent.peek()?;
-        let is_given_up = |row: &StepRun| {
-            row.order > passed && matches!(row.stage, StepStatus::Failed { last: true, .. })
+        let mut unreachable = hosts.iter().filter(|(_, host)| !host.reachable).peekable();
+        unreachable.peek()?;
+        let has_failed_past_no_return = |step_run: &StepRun| {
+            step_run.order > no_return_order && matches!(step_run.stage, StepStatus::Failed { last: true, .. })
         };
-        if run.steps.values().any(is_given_up) {
+        if run.steps.values().any(has_failed_past_no_return) {
             return None; // The run has already waited for it, and continues without it.
         }
-        let begun = run.steps.iter().filter(|(_, row)| row.started);
+        let started = run.steps.iter().filter(|(_, step_run)| step_run.started);
         let members =
-            begun.filter_map(|(path, row)| run.plan.step(path)?.kind.target_member(&row.args));
+            started.filter_map(|(path, step_run)| run.plan.step(path)?.kind.target_member(&step_run.args));
         let members: BTreeSet<&str> = members.collect();
-        let all = &self.inventory().etcd.members;
-        let has_begun = |host: &HostName| {
-            all.iter().any(|one| one.host == *host && members.contains(one.name.as_str()))
+        let inventory_members = &self.inventory().etcd.members;
+        let has_worked_on = |host: &HostName| {
+            inventory_members.iter().any(|one| one.host == *host && members.contains(one.name.as_str()))
         };
-        silent.map(|(host, _)| host).find(|host| has_begun(host))
+        unreachable.map(|(host, _)| host).find(|host| has_worked_on(host))
     }
 
     /// Whether a cleanup entry's member was attested as lost after the step that registered the entry ran. An earlier
@@ -75,11 +75,11 @@ impl Cell {
     /// Names the host that the rollback waits for, and how an operator can end the wait.
     fn describe_rollback_host_wait(&self, run: &Run) -> Option<String> {
         let probe = self.last_observation()?;
-        run.entries.iter().find_map(|(key, row)| {
-            matches!(row.stage, StepStatus::Failed { last: false, .. }).then_some(())?;
+        run.entries.iter().find_map(|(key, entry_run)| {
+            matches!(entry_run.stage, StepStatus::Failed { last: false, .. }).then_some(())?;
             let Member { name, host, .. } = self.inventory().member(entry_member(run, key)?)?;
             if probe.evidence.hosts.get(host)?.reachable
-                || self.is_attested_since_step(run, key, row.at)
+                || self.is_attested_since_step(run, key, entry_run.at)
             {
                 return None;
             }
@@ -103,17 +103,17 @@ impl Cell {
                 .filter(|_| run.is_active() && !unwind.is_abandoned());
         }
         run.past_return.as_ref().filter(|_| run.is_active())?;
-        let tried = run.steps.iter().find_map(|(path, row)| {
-            let StepStatus::Failed { failure, last: false } = &row.stage else { return None };
+        let retry_text = run.steps.iter().find_map(|(path, step_run)| {
+            let StepStatus::Failed { failure, last: false } = &step_run.stage else { return None };
             let retry = &run.plan.step(path)?.retry;
-            let until = row
+            let until = step_run
                 .transient_since
-                .filter(|_| row.next_attempt_number() > retry.attempts)?
+                .filter(|_| step_run.next_attempt_number() > retry.attempts)?
                 .after(HOST_WAIT_MAX);
             let (cause, until) = (text::sentence(&failure.message), text::time(until));
             Some(format!("{cause} Step {path} is retried until {until}"))
         });
-        let waits = || {
+        let wait_text = || {
             let since = self
                 .in_flight
                 .runs
@@ -125,30 +125,31 @@ impl Cell {
             let (host, until) = (self.awaited_unreachable_host(run)?, since.after(HOST_WAIT_MAX));
             Some(format!("{host} is unreachable. The run waits for it until {}", text::time(until)))
         };
-        let text = tried.or_else(waits)?;
+        let text = retry_text.or_else(wait_text)?;
         Some(format!("{text}. After that, an operator is needed."))
     }
 }
 
 impl RunExecutor<'_> {
-    /// Records a failed attempt of a step, and decides whether another follows.
+    /// Records a failed attempt of a step, and decides whether another follows. `failed_before_start` means that the
+    /// attempt was never journalled as started, as when reading its target failed.
     pub(super) fn record_failed_attempt(
         &mut self,
         run: RunId,
         step: &Path,
         failure: Failure,
-        unstarted: bool,
+        failed_before_start: bool,
     ) {
-        let Some(found) = self.draft.cell.state.runs.get(&run) else { return };
-        let Some(row_of) = found.plan.step(step) else { return };
-        let row = found.steps.get(step);
-        let next = row.map_or(1, StepRun::next_attempt_number);
-        let tries = if unstarted { next } else { next - 1 };
+        let Some(run_state) = self.draft.cell.state.runs.get(&run) else { return };
+        let Some(planned) = run_state.plan.step(step) else { return };
+        let step_run = run_state.steps.get(step);
+        let next_attempt = step_run.map_or(1, StepRun::next_attempt_number);
+        let attempts = if failed_before_start { next_attempt } else { next_attempt - 1 };
         // Steps are not retried during a rollback.
-        let last = found.unwind.is_some()
-            || (row_of.retry.is_final_attempt(tries, &failure)
-                && !self.should_wait_for_host(found, step, &failure, unstarted));
-        let event = RunEvent::StepFailed { step: step.clone(), failure, last };
+        let is_last_attempt = run_state.unwind.is_some()
+            || (planned.retry.is_final_attempt(attempts, &failure)
+                && !self.should_wait_for_host(run_state, step, &failure, failed_before_start));
+        let event = RunEvent::StepFailed { step: step.clone(), failure, last: is_last_attempt };
         self.record_run_event(run, event);
     }
 
@@ -159,21 +160,21 @@ impl RunExecutor<'_> {
         run: &Run,
         step: &Path,
         failure: &Failure,
-        unstarted: bool,
+        failed_before_start: bool,
     ) -> bool {
         let since =
-            run.steps.get(step).and_then(|row| row.transient_since).unwrap_or(self.draft.now);
-        let repeats = matches!(run.plan.step(step).map(|step| &step.kind),
+            run.steps.get(step).and_then(|step_run| step_run.transient_since).unwrap_or(self.draft.now);
+        let is_repeatable = matches!(run.plan.step(step).map(|step| &step.kind),
             Some(StepKind::Action(call)) if call.traits.on_resume != OnResume::Park);
-        let is_away = if unstarted {
+        let is_host_unavailable = if failed_before_start {
             failure.may_be_transient()
         } else {
-            repeats && failure.kind == ErrorKind::Unavailable
+            is_repeatable && failure.kind == ErrorKind::Unavailable
         };
         // The step at the point of no return needs fresh evidence, so it never waits for a host. Nor does a run that is
         // holding up the repair of a lost quorum.
-        is_away
-            && run.past_return.as_ref().is_some_and(|passed| passed != step)
+        is_host_unavailable
+            && run.past_return.as_ref().is_some_and(|no_return_step| no_return_step != step)
             && !self.is_blocking_quorum_repair(run)
             && self.draft.now.since(since) < HOST_WAIT_MAX
             && self.run_timeout_failure(run).is_none()
@@ -181,11 +182,11 @@ impl RunExecutor<'_> {
 
     /// When to retry a failed step. A step that only waits for its host is retried at most every `HOST_RETRY_INTERVAL`.
     pub(super) fn next_retry_time(run: &Run, at: &LocatedStep<'_>, not_before: Time) -> Time {
-        let row = run.steps.get(&at.path);
-        let waits = row.filter(|row| {
-            row.transient_since.is_some() && row.next_attempt_number() > at.step.retry.attempts
+        let step_run = run.steps.get(&at.path);
+        let waiting_for_host = step_run.filter(|step_run| {
+            step_run.transient_since.is_some() && step_run.next_attempt_number() > at.step.retry.attempts
         });
-        waits.map_or(not_before, |row| not_before.max(row.at.after(HOST_RETRY_INTERVAL)))
+        waiting_for_host.map_or(not_before, |step_run| not_before.max(step_run.at.after(HOST_RETRY_INTERVAL)))
     }
 
     /// Whether quorate can wait for an unreachable host and then check a failed call's outcome itself, without an
@@ -197,17 +198,17 @@ impl RunExecutor<'_> {
         place: &CallSite,
         failure: &Failure,
     ) -> bool {
-        let Some(found) = self.draft.cell.state.runs.get(&run) else { return false };
+        let Some(run_state) = self.draft.cell.state.runs.get(&run) else { return false };
         let Some((traits, call)) = self.stored_call(run, place) else { return false };
         let member = call.text("member").and_then(|name| self.draft.cell.inventory().member(name));
         // Only the member's own host matters. If it is reachable and the call merely hung, there is no host to wait
         // for.
-        let is_silent = || {
+        let is_host_unreachable = || {
             let host = self.draft.cell.last_observation()?.evidence.hosts.get(&member?.host)?;
             Some(!host.reachable)
         };
-        let is_away = failure.kind == ErrorKind::Unavailable || is_silent() == Some(true);
-        found.past_return.is_some() && is_away && traits.on_resume != OnResume::Park
+        let is_host_unavailable = failure.kind == ErrorKind::Unavailable || is_host_unreachable() == Some(true);
+        run_state.past_return.is_some() && is_host_unavailable && traits.on_resume != OnResume::Park
     }
 
     /// Whether the cluster has lost its quorum and this run cannot restore it. Only a rebuild can, and not if a voter
@@ -220,8 +221,8 @@ impl RunExecutor<'_> {
         if run.plan.destroys != DestructionLevel::Data {
             return judgement.lacks_quorum();
         }
-        let passed = run.past_return.as_ref().and_then(|step| run.steps.get(step));
-        let is_given_up = |voter| {
+        let no_return_step = run.past_return.as_ref().and_then(|step| run.steps.get(step));
+        let is_attested_since_no_return = |voter| {
             let attestation = self
                 .draft
                 .cell
@@ -229,9 +230,9 @@ impl RunExecutor<'_> {
                 .attested
                 .get(voter)
                 .filter(|attestation| attestation.is_valid_at(self.draft.now));
-            attestation.zip(passed).is_some_and(|(attestation, passed)| attestation.at > passed.at)
+            attestation.zip(no_return_step).is_some_and(|(attestation, no_return_step)| attestation.at > no_return_step.at)
         };
-        !judgement.voters_current && judgement.voters.iter().any(is_given_up)
+        !judgement.voters_current && judgement.voters.iter().any(is_attested_since_no_return)
     }
 
     /// Suspends a wait's timeout while a host is unreachable, for up to `HOST_WAIT_MAX`.
@@ -240,7 +241,7 @@ impl RunExecutor<'_> {
             && !self.is_blocking_quorum_repair(run)
             && self.draft.cell.awaited_unreachable_host(run).is_some()
         {
-            waiting.began = self.draft.now;
+            waiting.timeout_from = self.draft.now;
         }
     }
 }

@@ -60,20 +60,20 @@ impl RunExecutor<'_> {
             );
             return Some(RunEvent::StepFailed { step: path.clone(), failure, last: true });
         }
-        let attempt = run.steps.get(path).map_or(1, |row| row.next_attempt_number() - 1);
+        let attempt = run.steps.get(path).map_or(1, |step_run| step_run.next_attempt_number() - 1);
         let run_timeout = self.run_timeout_failure(run);
-        let last = attempt >= step.retry.attempts || run_timeout.is_some() || run.unwind.is_some();
+        let is_last_attempt = attempt >= step.retry.attempts || run_timeout.is_some() || run.unwind.is_some();
         let mut message = describe_unmet(until, result.err().as_ref(), attempt, &variables);
         if let Some(timeout) = run_timeout {
             message = format!("{message} {}", timeout.message);
         }
         // Only the last failure is a timeout. An earlier one would count as the start of a wait for an unreachable host.
-        let failure = if last {
+        let failure = if is_last_attempt {
             failure_with_output(ErrorKind::Timeout, message)
         } else {
             Failure::new(ErrorKind::Other, message)
         };
-        Some(RunEvent::StepFailed { step: path.clone(), failure, last })
+        Some(RunEvent::StepFailed { step: path.clone(), failure, last: is_last_attempt })
     }
 }
 
@@ -84,8 +84,8 @@ fn describe_unmet(
     attempts: u32,
     variables: &Bindings,
 ) -> String {
-    let own = until.message.as_ref().and_then(|message| message.fill(variables).ok()?.to_text());
-    let own = own.map(|message| text::sentence(&text::truncate(&message, MESSAGE_CHARS_MAX)));
+    let playbook_message = until.message.as_ref().and_then(|message| message.fill(variables).ok()?.to_text());
+    let playbook_message = playbook_message.map(|message| text::sentence(&text::truncate(&message, MESSAGE_CHARS_MAX)));
     let cause = error
         .map(|error| format!(": {}", text::truncate(&no_value_reason(error), MESSAGE_CHARS_MAX)));
     let unmet = format!(
@@ -105,5 +105,5 @@ fn describe_unmet(
     });
     let known: Vec<String> = known.take(SHOWN_VALUES_MAX).collect();
     let seen = (!known.is_empty()).then(|| format!("Last seen: {}.", known.join(", ")));
-    [own, Some(unmet), seen].into_iter().flatten().collect::<Vec<_>>().join(" ")
+    [playbook_message, Some(unmet), seen].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }

@@ -95,10 +95,10 @@ impl RunExecutor<'_> {
         }
         let Some(run) = self.active_run().cloned() else { return };
         let probe = result.evidence.clone().map(|mut evidence| {
-            if let Some((row, read)) =
+            if let Some((last_known, read)) =
                 self.draft.cell.probes.last_known.as_ref().zip(evidence.voters.as_mut())
             {
-                row.update_overtaken_read(read);
+                last_known.update_overtaken_read(read);
             }
             let mut probe = self.draft.observer().assess_evidence(evidence);
             self.draft.observer().adopt_copied_wals(&run, &probe);
@@ -109,12 +109,12 @@ impl RunExecutor<'_> {
             // Measure the probe's age from now, or from the end of the probe timeout if that is earlier. A result that
             // arrives after the timeout was delayed on the way, and its readings are no newer.
             let limit = result.began.after(self.draft.cell.inventory().probe_timeout);
-            self.work.seen_until = self.draft.now.min(limit);
+            self.work.probe_age_from = self.draft.now.min(limit);
             // The stored member list would misjudge members that this run has added or promoted since it was read.
             if run.past_return.is_some() || has_changed_members {
                 let members = &probe.judgement.members;
-                let votes = |id| members.values().any(|one| one.voter && one.id == Some(id));
-                let promoted = run.promoted_or_voting(votes);
+                let is_voter = |id| members.values().any(|one| one.voter && one.id == Some(id));
+                let promoted = run.promoted_or_voting(is_voter);
                 probe.judgement.clear_stale_membership(&promoted);
             }
             Arc::new(probe)
@@ -127,9 +127,9 @@ impl RunExecutor<'_> {
     /// A probe takes as long as its slowest request, so one that has just finished is accepted however long ago it
     /// began.
     pub(super) fn freshness_cutoff(&self) -> Time {
-        let just_in = self.work.probe.as_ref().filter(|seen| seen.at == self.draft.now);
+        let just_arrived = self.work.probe.as_ref().filter(|seen| seen.at == self.draft.now);
         let oldest = self.draft.now.before(READING_AGE_MAX);
-        let oldest = just_in.map_or(oldest, |seen| seen.began.min(oldest));
+        let oldest = just_arrived.map_or(oldest, |seen| seen.began.min(oldest));
         self.work.readings_valid_from.max(oldest)
     }
 
@@ -158,14 +158,14 @@ impl RunExecutor<'_> {
             source,
         );
         values.insert("cluster".into(), bindings::cluster_value(self.draft.cell.inventory()));
-        if reads_the_cluster(source)
+        if reads_etcd_probe(source)
             && let Some(probe) = self.probe_since(run, not_before)?
         {
             add_etcd_variables(&mut values, &probe);
         }
         // Discovered hosts are probed together with the nodes.
-        let discovers = self.draft.cell.inventory().node_template.is_some();
-        if reads_nodes(source) || (discovers && source.contains("hosts[")) {
+        let has_discovered_hosts = self.draft.cell.inventory().node_template.is_some();
+        if reads_nodes(source) || (has_discovered_hosts && source.contains("hosts[")) {
             self.ensure_nodes_probed_since(not_before)?;
             add_node_variables(&mut values, &self.draft.cell);
         }
@@ -175,16 +175,16 @@ impl RunExecutor<'_> {
 
     /// Returns `Some` if the nodes and API servers were probed since `not_before`. Otherwise requests a probe.
     pub(super) fn ensure_nodes_probed_since(&mut self, not_before: Time) -> Option<()> {
-        let (now, floor) = (self.draft.now, self.work.readings_valid_from);
+        let (now, readings_valid_from) = (self.draft.now, self.work.readings_valid_from);
         // A probe that has just arrived is as fresh as possible.
         let is_fresh = |seen: &NodesObservation| {
-            seen.began >= not_before || (seen.at == now && seen.began >= floor)
+            seen.began >= not_before || (seen.at == now && seen.began >= readings_valid_from)
         };
-        let has_old_host = self.active_run().is_some_and(|run| {
+        let has_old_host_reading = self.active_run().is_some_and(|run| {
             run.plan.locked_hosts().any(|host| self.draft.cell.is_host_reading_carried_over(host))
         });
         if self.draft.cell.inventory().kubernetes.is_none()
-            || (self.draft.cell.last_nodes_observation().is_some_and(is_fresh) && !has_old_host)
+            || (self.draft.cell.last_nodes_observation().is_some_and(is_fresh) && !has_old_host_reading)
         {
             return Some(());
         }
@@ -206,15 +206,15 @@ impl RunExecutor<'_> {
         Some(condition.eval_bool(&bindings))
     }
 
-    /// Applies `read` to the variables of the expression `source`, retrying for up to `patience` while a reading is
+    /// Applies `evaluate` to the variables of the expression `source`, retrying for up to `timeout` while a reading is
     /// unknown. `None` while waiting.
     pub(super) fn evaluate_until_known<T>(
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        (wait, patience): (WaitKey, Duration),
+        (wait, timeout): (WaitKey, Duration),
         source: &str,
-        read: impl FnOnce(&mut Bindings) -> Result<T, EvalError>,
+        evaluate: impl FnOnce(&mut Bindings) -> Result<T, EvalError>,
     ) -> Option<Result<T, EvalError>> {
         let now = self.draft.now;
         let next = self.work.waits.get(&wait).map(|waiting| waiting.next);
@@ -223,12 +223,12 @@ impl RunExecutor<'_> {
         }
         let not_before =
             next.map_or(self.freshness_cutoff(), |next| next.max(self.freshness_cutoff()));
-        let found = read(&mut self.expression_bindings(run, Some(at), source, not_before)?);
+        let found = evaluate(&mut self.expression_bindings(run, Some(at), source, not_before)?);
         let waiting =
             self.work.waits.remove(&wait).unwrap_or_else(|| ConditionWaitState::starting_at(now));
-        let may_change = (reads_the_cluster(source) || reads_nodes(source))
+        let may_change = (reads_etcd_probe(source) || reads_nodes(source))
             && !matches!(found, Err(EvalError::Reply { .. }));
-        if found.is_ok() || !may_change || now.since(waiting.began) >= patience {
+        if found.is_ok() || !may_change || now.since(waiting.timeout_from) >= timeout {
             return Some(found);
         }
         let next = now.after(POLL_INTERVAL);
@@ -261,10 +261,10 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         action: &ActionCall,
     ) -> Option<Result<BTreeMap<String, Value>, Failure>> {
-        let is_final = at.step.irreversible || action.traits.is_final;
-        let row = run.steps.get(&at.path).filter(|row| row.started && is_final);
-        if let Some(row) = row {
-            return Some(Ok(args_from_json(&row.args)));
+        let is_irreversible = at.step.irreversible || action.traits.is_final;
+        let step_run = run.steps.get(&at.path).filter(|step_run| step_run.started && is_irreversible);
+        if let Some(step_run) = step_run {
+            return Some(Ok(args_from_json(&step_run.args)));
         }
         let filled = self.evaluate_args(run, at, &action.args, &[])?;
         let filled = filled.map_err(|error| self.explain_eval_error(&error));
@@ -275,7 +275,7 @@ impl RunExecutor<'_> {
             }
             arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)
         });
-        Some(checked.map_err(|wrong| Failure::new(ErrorKind::Invalid, wrong)))
+        Some(checked.map_err(|error| Failure::new(ErrorKind::Invalid, error)))
     }
 
     /// Explains why an expression has no value, and where to look.
@@ -290,7 +290,7 @@ impl RunExecutor<'_> {
         } else if reading.starts_with("alert.labels.") || reading.starts_with("alert.annotations.")
         {
             format!("the alert has no `{reading}`. Test for it with has(…)")
-        } else if reads_the_cluster(&reading) || reads_nodes(&reading) {
+        } else if reads_etcd_probe(&reading) || reads_nodes(&reading) {
             let cause = self.why_probe_was_inconclusive();
             format!(
                 "quorate could not observe `{reading}`{cause}. Run `quorate clusters {cluster}` to see every reading"
@@ -356,13 +356,13 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         template: &Template,
     ) -> Option<Result<Value, EvalError>> {
-        let fresh = self.freshness_cutoff();
-        let bindings = self.expression_bindings(run, Some(at), template.source(), fresh)?;
+        let not_before = self.freshness_cutoff();
+        let bindings = self.expression_bindings(run, Some(at), template.source(), not_before)?;
         Some(template.fill(&bindings))
     }
 }
 
-pub(super) fn reads_the_cluster(source: &str) -> bool {
+pub(super) fn reads_etcd_probe(source: &str) -> bool {
     source.contains("etcd.") || source.contains("hosts[")
 }
 
@@ -371,11 +371,11 @@ pub(super) fn reads_nodes(source: &str) -> bool {
 }
 
 /// Whether the path of a missing value leads into the output of a step, which has therefore run. The path ends at the
-/// first name that has no value.
+/// first name that has no value. A variable that is not built in was defined by a step's `register` key.
 fn is_within_step_output(path: &str) -> bool {
     match path.split('.').collect::<Vec<_>>().as_slice() {
         ["steps", _, "output", _, ..] => true,
-        [registered, _, ..] => !BUILTIN_VARIABLES.contains(registered),
+        [first_name, _, ..] => !BUILTIN_VARIABLES.contains(first_name),
         _ => false,
     }
 }

@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl CellDraft {
-    /// Withdraws the requests that a pause or the last probe has overtaken.
+    /// Withdraws the approval requests that no longer apply because of a pause or a permanently lost member.
+    #[deprecated(note = "RENAME withdraw_outdated_requests")]
     pub(in crate::cell) fn withdraw_overtaken_requests(&mut self) {
         let now = self.now;
         self.withdraw_requests(|cell, run| {
@@ -38,9 +39,9 @@ impl CellDraft {
 
     fn withdraw_requests(&mut self, why: impl Fn(&Cell, &Run) -> Option<String>) {
         let requests = self.cell.state.open_runs().filter(|run| is_withdrawable(run));
-        let overtaken: Vec<_> =
+        let outdated: Vec<_> =
             requests.filter_map(|run| Some((run.id, why(&self.cell, run)?))).collect();
-        for (id, why) in overtaken {
+        for (id, why) in outdated {
             self.executor(id).cancel(id, &why);
         }
     }
@@ -53,8 +54,8 @@ fn is_withdrawable(run: &Run) -> bool {
 impl Cell {
     /// Describes the pause, if it would cancel the run once that is approved.
     fn pause_that_withdraws(&self, run: &Run, now: Time) -> Option<String> {
-        let overridden = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        let pause = pause_message(self, now, overridden).filter(|_| is_withdrawable(run))?;
+        let overridden_pause = run.plan.ordered.as_ref().and_then(|settings| settings.pause.as_ref());
+        let pause = pause_message(self, now, overridden_pause).filter(|_| is_withdrawable(run))?;
         let continues = if self.subject_of_run(run).about.is_of_kubernetes() {
             self.has_called_hook(run)
         } else {
@@ -89,8 +90,8 @@ impl Cell {
         let (_, rung) = response.rung_of(&run.plan.playbook, incident.rung)?;
         let mut bindings = IncidentGuards::new(self, incident, response, now).bindings;
         // A restart of quorate begins each member's grace period again.
-        let away = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
-        bindings.values.insert("away".into(), Value::list(away.collect()));
+        let absent_voters = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
+        bindings.values.insert("away".into(), Value::list(absent_voters.collect()));
         (!rung.applies(&bindings)).then(|| {
             format!("{lost} is permanently lost, so {} no longer applies.", run.plan.playbook)
         })

@@ -14,9 +14,9 @@ use crate::{
 impl Cell {
     /// Derives [`Cell::inventory`] again, after the configured entry or the discovered members have changed.
     pub(in crate::cell) fn refresh_inventory(&mut self) {
-        let entry = &self.setup.cluster;
-        let completed = || Arc::new(entry.with_discovered_members(&self.state.discovered));
-        self.completed_entry = entry.etcd.discovery.is_some().then(completed);
+        let configured = &self.setup.cluster;
+        let completed = || Arc::new(configured.with_discovered_members(&self.state.discovered));
+        self.inventory_with_discovered = configured.etcd.discovery.is_some().then(completed);
         let inventory = self.inventory().clone();
         self.probes.adopt_probe_config(&inventory);
     }
@@ -38,8 +38,8 @@ impl CellDraft {
     /// Forgets the members of other clusters, once a trusted read has shown which cluster is the right one.
     pub(in crate::cell) fn forget_replaced_members(&mut self, judgement: &Judgement) {
         let trusted = judgement.cluster_id.filter(|_| judgement.voters_current);
-        if let Some(own) = trusted.and_then(|id| self.cell.state.discovered.narrowed_to(id)) {
-            self.record_members(own);
+        if let Some(remaining) = trusted.and_then(|id| self.cell.state.discovered.narrowed_to(id)) {
+            self.record_members(remaining);
         }
     }
 

@@ -34,10 +34,10 @@ use crate::{
 /// replaced data can be recognised later. They are rare because each starts a process on every host.
 const FULL_PROBE_INTERVAL: Duration = Duration::from_mins(1);
 /// The interval between fetches of the current alerts from an Alertmanager.
-const RECONCILE_INTERVAL: Duration = Duration::from_mins(1);
+const ALERT_FETCH_INTERVAL: Duration = Duration::from_mins(1);
 /// How long before a waiting incident is due that the Alertmanager is queried again, to see new silences. The query is
 /// skipped if there has just been one.
-const RECONCILE_LEAD_TIME: Duration = Duration::from_secs(2);
+const ALERT_FETCH_LEAD_TIME: Duration = Duration::from_secs(2);
 /// How far back Prometheus is asked for the last revision before an outage.
 const PROMETHEUS_LOOKBACK: Duration = Duration::from_hours(1);
 
@@ -74,14 +74,14 @@ impl ProbeState {
             if follows {
                 continue;
             }
-            let has_host =
+            let is_host_reachable =
                 probe.evidence.hosts.get(&member.host).is_some_and(|host| host.reachable);
-            let ongoing = before.filter(|before| before.has_host || !has_host);
+            let ongoing = before.filter(|before| before.has_host || !is_host_reachable);
             let running_since = before.and_then(|before| before.running_since);
             let updated = VoterAbsence {
                 since: ongoing.map_or(now, |before| before.since),
                 running_since: (member.alive == Some(true)).then(|| running_since.unwrap_or(now)),
-                has_host,
+                has_host: is_host_reachable,
                 is_proven: true,
             };
             self.absences.insert(name.clone(), updated);
@@ -122,14 +122,14 @@ impl Observer<'_> {
         if self.draft.cell.setup.is_retired {
             return;
         }
-        let (now, due) = (self.draft.now, self.next_reconcile_time());
+        let (now, due) = (self.draft.now, self.next_alert_fetch_time());
         let probes = &mut self.draft.cell.probes;
         if self.draft.cell.setup.cluster.alertmanager.is_some()
             && due <= now
-            && !probes.is_reconciling
+            && !probes.is_fetching_alerts
         {
-            probes.is_reconciling = true;
-            probes.reconcile_due = now.after(RECONCILE_INTERVAL);
+            probes.is_fetching_alerts = true;
+            probes.reconcile_due = now.after(ALERT_FETCH_INTERVAL);
             self.draft.effects.push(Effect::Reconcile);
         }
         if self.draft.cell.probes.probe_due <= now
@@ -144,29 +144,29 @@ impl Observer<'_> {
 
     fn start_etcd_probe(&mut self) {
         let now = self.draft.now;
-        let has_open = self.draft.cell.state.open_incidents().next().is_some();
+        let has_open_incident = self.draft.cell.state.open_incidents().next().is_some();
         let probes = &mut self.draft.cell.probes;
         let is_healthy =
             probes.observation.as_ref().is_some_and(|probe| probe.judgement.is_healthy());
         probes.waiting_for_current.append(&mut probes.waiting_for_next);
-        let is_asked = !probes.waiting_for_current.is_empty();
-        let is_shallow = !has_open && !is_asked && is_healthy && probes.full_due > now;
+        let has_waiters = !probes.waiting_for_current.is_empty();
+        let is_shallow = !has_open_incident && !has_waiters && is_healthy && probes.full_due > now;
         let outage = probes.last_known.as_ref().and_then(|last_known| {
             let until = last_known.write_cutoff.as_ref()?.at;
             // Begin the Prometheus query's range no earlier than quorate's first read of this cluster. Older scrapes
             // may show a previous cluster's revisions.
             let first = last_known.reads.first()?.0;
             let from = until.before(PROMETHEUS_LOOKBACK).max(first);
-            let is_asked = probes.scraped.is_some_and(|(asked, _)| asked == until);
-            (!is_asked).then_some((from, until))
+            let was_queried = probes.prometheus_revision.is_some_and(|(cutoff, _)| cutoff == until);
+            (!was_queried).then_some((from, until))
         });
-        let tools = (has_open || is_asked) && self.draft.cell.setup.cluster.has_etcd();
+        let check_tools = (has_open_incident || has_waiters) && self.draft.cell.setup.cluster.has_etcd();
         probes.probe_requested_at = Some(now);
         let hashes = self.request_due_hashes();
         self.draft.effects.push(Effect::Look(EtcdProbeRequest {
             is_shallow,
             outage,
-            tools,
+            tools: check_tools,
             hashes,
         }));
     }
@@ -215,27 +215,27 @@ impl Observer<'_> {
             return;
         }
         let probes = &self.draft.cell.probes;
-        let (probe, reconcile) = (probes.probe_requested_at.is_none(), !probes.is_reconciling);
-        let (look_due, reconcile_due) = (probes.probe_due, self.next_reconcile_time());
-        if probe {
-            self.draft.wake_at(look_due);
+        let (can_probe, can_fetch_alerts) = (probes.probe_requested_at.is_none(), !probes.is_fetching_alerts);
+        let (probe_due, alert_fetch_due) = (probes.probe_due, self.next_alert_fetch_time());
+        if can_probe {
+            self.draft.wake_at(probe_due);
         }
         self.schedule_node_probe_wakeup();
         self.schedule_preflight_wakeup();
-        if reconcile && self.draft.cell.setup.cluster.alertmanager.is_some() {
-            self.draft.wake_at(reconcile_due);
+        if can_fetch_alerts && self.draft.cell.setup.cluster.alertmanager.is_some() {
+            self.draft.wake_at(alert_fetch_due);
         }
     }
 
     /// When to query the Alertmanager next. It is also queried just before an incident's wait ends, to see silences
     /// from operators who were paged.
-    fn next_reconcile_time(&self) -> Time {
+    fn next_alert_fetch_time(&self) -> Time {
         let due = self.draft.cell.probes.reconcile_due;
         let ends =
             self.draft.cell.state.open_incidents().filter_map(|one| one.decision.as_ref()?.until);
-        let ahead = ends.map(|end| end.before(RECONCILE_LEAD_TIME));
+        let ahead = ends.map(|end| end.before(ALERT_FETCH_LEAD_TIME));
         ahead
-            .filter(|at| at.after(RECONCILE_INTERVAL) > due.after(RECONCILE_LEAD_TIME))
+            .filter(|at| at.after(ALERT_FETCH_INTERVAL) > due.after(ALERT_FETCH_LEAD_TIME))
             .fold(due, Time::min)
     }
 
@@ -244,7 +244,7 @@ impl Observer<'_> {
         self.draft.telemetry.push(TelemetryEvent::LookFailed(why.into()));
         let began = self.draft.cell.probes.probe_requested_at.take().unwrap_or(self.draft.now);
         self.draft.cell.probes.failed = Some(why.to_owned());
-        self.draft.cell.probes.hashed = None;
+        self.draft.cell.probes.last_hash_request = None;
         self.draft.cell.probes.absences.clear(); // A member may recover unseen, so its downtime restarts.
         self.fail_probe_waiters(&format!("{} could not be probed: {why}", self.draft.cell.name()));
         self.draft.cell.probes.probe_due =
@@ -257,7 +257,7 @@ impl Observer<'_> {
     /// Applies a probe: computes the verdict, updates the cluster's last known state and evaluates the open incidents.
     pub(in crate::cell) fn apply_etcd_probe(&mut self, result: &EtcdProbeResult) {
         let now = self.draft.now;
-        let asked = self.draft.cell.probes.probe_requested_at.take().unwrap_or(result.began);
+        let requested_at = self.draft.cell.probes.probe_requested_at.take().unwrap_or(result.began);
         if result.began
             < self
                 .draft
@@ -273,14 +273,14 @@ impl Observer<'_> {
         self.draft.adopt_discovered_members(&result.evidence);
         let mut probe = self.assess_evidence(result.evidence.clone());
         self.draft.forget_replaced_members(&probe.judgement);
-        let is_unsure = result.is_shallow && !probe.judgement.is_healthy();
+        let needs_full_probe = result.is_shallow && !probe.judgement.is_healthy();
         let probes = &mut self.draft.cell.probes;
         probes.failed = None;
-        let ended =
+        let write_cutoff_at =
             probes.last_known.as_ref().and_then(|stored| Some(stored.write_cutoff.as_ref()?.at));
-        probes.scraped = ended.zip(result.prometheus_max).or(probes.scraped);
+        probes.prometheus_revision = write_cutoff_at.zip(result.prometheus_max).or(probes.prometheus_revision);
         probes.tools = result.tools.clone().or(probes.tools.take());
-        let read_before = probes.last_known.as_ref().map(|stored| stored.voters.revision);
+        let previous_revision = probes.last_known.as_ref().map(|stored| stored.voters.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
             self.check_for_lost_writes(&probe);
             self.update_doubts(&probe);
@@ -289,10 +289,10 @@ impl Observer<'_> {
         }
         probe.update_survivor_and_loss(self.draft.cell.verdict_context()); // This probe may show the write cutoff.
         if !result.is_shallow {
-            let late = self.probe_delay_warning(asked, result.began);
-            self.update_warnings(&probe, read_before, late);
+            let delay_warning = self.probe_delay_warning(requested_at, result.began);
+            self.update_warnings(&probe, previous_revision, delay_warning);
             self.draft.effects.extend(self.draft.cell.claim_upkeep_effects(&probe));
-            self.schedule_next_full_probe(&probe, asked);
+            self.schedule_next_full_probe(&probe, requested_at);
         }
         self.report_foreign_members(&probe.evidence);
         self.draft.command_handler().end_contradicted_attestations(&probe);
@@ -300,11 +300,11 @@ impl Observer<'_> {
         self.draft.cell.probes.note_stopped_voters(&probe, now);
         // Store a clone to save memory: cloned strings have no spare capacity.
         self.draft.cell.probes.observation = Some(Arc::new(probe.clone()));
-        if is_unsure {
+        if needs_full_probe {
             self.schedule_full_probe(); // A problem in a shallow probe needs a full probe before any decision.
             return;
         }
-        if self.draft.cell.probes.probe_due <= asked
+        if self.draft.cell.probes.probe_due <= requested_at
             && self.draft.cell.probes.waiting_for_next.is_empty()
         {
             self.draft.cell.probes.probe_due = now.after(self.draft.cell.setup.probe_interval);
@@ -313,20 +313,20 @@ impl Observer<'_> {
             self.reply_to_probe_waiters();
         }
         self.record_etcd_health();
-        self.draft.incident_handler().sample_etcd_probe(asked, result.is_shallow);
+        self.draft.incident_handler().sample_etcd_probe(requested_at, result.is_shallow);
         self.draft.cleaner().check_follow_ups();
         self.draft.cleaner().start_next_file_removal();
         self.draft.incident_handler().start_scheduled_playbook();
     }
 
     /// Warns if a probe during an incident was queued for so long that the grace period may never complete.
-    fn probe_delay_warning(&self, asked: Time, began: Time) -> Option<Warning> {
+    fn probe_delay_warning(&self, requested_at: Time, began: Time) -> Option<Warning> {
         let opened =
             self.draft.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
         let text = "Probes of this cluster are queued for so long that the grace period may never complete. Too many \
              clusters with open incidents are unresponsive. Raise quorate's hard limit on open files, and \
              `watch.concurrent`.";
-        (began.since(asked.max(opened)) > self.smallest_max_gap(false)? / 2)
+        (began.since(requested_at.max(opened)) > self.smallest_max_gap(/* for_node_probes */ false)? / 2)
             .then(|| Warning { about: WarningKind::Unread, text: text.into() })
     }
 
@@ -334,22 +334,22 @@ impl Observer<'_> {
     fn update_warnings(
         &mut self,
         probe: &Observation,
-        read_before: Option<i64>,
-        late: Option<Warning>,
+        previous_revision: Option<i64>,
+        delay_warning: Option<Warning>,
     ) {
         let inventory = self.draft.cell.inventory().clone();
-        let other = self.draft.cell.foreign_claim(probe).map(ToString::to_string);
+        let foreign_claim = self.draft.cell.foreign_claim(probe).map(ToString::to_string);
         let blocked = self.draft.cell.blocking_run_advice(probe);
         let removed = self.draft.cell.removal_warnings(&probe.judgement);
         let divergent = self.draft.cell.divergent_voter_warnings(probe);
         let probes = &mut self.draft.cell.probes;
         let mut found =
             warnings(&inventory.etcd, probe, probes.last_known.as_deref(), self.draft.now);
-        found.extend(divergence_warnings(probe, read_before, &probes.warnings));
+        found.extend(divergence_warnings(probe, previous_revision, &probes.warnings));
         found.extend(divergent);
-        found.extend(late);
+        found.extend(delay_warning);
         found.extend(removed);
-        found.extend(other.map(|text| Warning { about: WarningKind::Claimed, text }));
+        found.extend(foreign_claim.map(|text| Warning { about: WarningKind::Claimed, text }));
         found.extend(blocked.map(|text| Warning { about: WarningKind::Blocked, text }));
         let before = std::mem::replace(&mut probes.warnings, found.into_iter().collect());
         let new = probes.warnings.iter().filter(|one| !before.contains(one));
@@ -359,9 +359,9 @@ impl Observer<'_> {
     }
 
     /// Schedules the next full probe, unless one was requested in the meantime.
-    fn schedule_next_full_probe(&mut self, probe: &Observation, asked: Time) {
+    fn schedule_next_full_probe(&mut self, probe: &Observation, requested_at: Time) {
         let probes = &mut self.draft.cell.probes;
-        if probes.full_due > asked {
+        if probes.full_due > requested_at {
             return;
         }
         let stored = probes.last_known.as_ref().filter(|_| probe.judgement.voters_current);
@@ -398,7 +398,7 @@ impl Observer<'_> {
             self.draft.now,
         );
         if let Some(all_targets) = all_targets {
-            probe.evidence.control = all_targets; // The guards still weigh the silent targets.
+            probe.evidence.control = all_targets; // The guards still count the unresponsive targets.
         }
         add_storage(&mut probe, self.draft.cell.last_observation());
         probe
@@ -413,8 +413,8 @@ impl Observer<'_> {
         let read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
         let has_changed =
             read.zip(self.draft.cell.probes.last_known.as_ref()).is_some_and(|(read, stored)| {
-                let roles = |set: &QuorumRead| -> Vec<_> {
-                    set.members.values().map(|one| (one.id, one.learner)).collect()
+                let roles = |quorum_read: &QuorumRead| -> Vec<_> {
+                    quorum_read.members.values().map(|one| (one.id, one.learner)).collect()
                 };
                 read.began >= stored.at && roles(read) != roles(&stored.voters)
             });
@@ -428,11 +428,11 @@ impl Observer<'_> {
     /// Updates the stored state from a probe, and writes it if it has changed or a write is due.
     fn update_last_known_state(&mut self, probe: &mut Observation) {
         let previous = self.draft.cell.probes.last_known.clone();
-        let known = std::mem::take(&mut probe.remembered);
+        let remembered = std::mem::take(&mut probe.remembered);
         let mut stored = if let Some(voters) =
             probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current)
         {
-            self.draft.cell.probes.scraped = None;
+            self.draft.cell.probes.prometheus_revision = None;
             let recoveries = self.draft.cell.state.recovery_count();
             let attestations = &self.draft.cell.state.attested;
             let before = previous
@@ -442,7 +442,7 @@ impl Observer<'_> {
             let stored = LastKnownState::from_quorum_read(
                 before,
                 voters.clone(),
-                known,
+                remembered,
                 self.draft.now,
                 recoveries,
             );
@@ -480,29 +480,29 @@ impl Observer<'_> {
         let probes = &mut self.draft.cell.probes;
         probes.last_known = Some(stored.clone());
         if has_changed
-            || probes.stored_at.is_none_or(|kept| stored.at.since(kept) >= STATE_PERSIST_INTERVAL)
+            || probes.stored_at.is_none_or(|written_at| stored.at.since(written_at) >= STATE_PERSIST_INTERVAL)
         {
             probes.stored_at = Some(stored.at);
             self.draft.last_known = Some(stored);
         }
     }
 
-    /// Updates the cluster's new state, `row`, by comparing it with `old`: whether a run of this server rebuilt the
+    /// Updates the cluster's new state, `stored`, by comparing it with `old`: whether a run of this server rebuilt the
     /// cluster (`is_rebuilt`), and which former members' data is no longer needed (`given_up`).
     fn with_rebuild_history(&self, old: &LastKnownState, stored: LastKnownState) -> LastKnownState {
         let (id, state) = (stored.epoch.cluster_id, &self.draft.cell.state);
         // Count only runs that started after the previous read. An earlier run assessed its loss against a different
         // state than `old`.
-        let built =
+        let rebuild_runs =
             || state.runs.values().filter(|run| run.built == Some(id) && old.at < run.started_at);
         let is_rebuilt =
-            if old.epoch.cluster_id == id { stored.is_rebuilt } else { built().next().is_some() };
+            if old.epoch.cluster_id == id { stored.is_rebuilt } else { rebuild_runs().next().is_some() };
         let given_up = old.given_up_members_after(&stored.voters, |name, member| {
             let attestation = state
                 .attested
                 .get(name)
                 .filter(|attestation| attestation.is_valid_at(self.draft.now));
-            built().any(|run| run.past_return.is_some())
+            rebuild_runs().any(|run| run.past_return.is_some())
                 || attestation.is_some_and(|attestation| {
                     attestation.applies_to(Some(member), Some(old.epoch))
                 })
@@ -515,8 +515,8 @@ impl Observer<'_> {
     /// have written.
     pub(in crate::cell) fn mark_downtime(&mut self) {
         let Some(stored) = &self.draft.cell.probes.last_known else { return };
-        let has_ended = stored.write_cutoff.as_ref().is_some_and(|end| end.is_final);
-        if (self.draft.cell.skew < 0 || stored.timing.is_ahead) && !has_ended {
+        let have_writes_ended = stored.write_cutoff.as_ref().is_some_and(|end| end.is_final);
+        if (self.draft.cell.skew < 0 || stored.timing.is_ahead) && !have_writes_ended {
             self.mark_observation_gap();
         }
     }
@@ -557,27 +557,27 @@ impl Observer<'_> {
         let last_known = self.draft.cell.probes.last_known.clone().filter(|_| !rebuilding);
         let Some(last_known) = last_known else { return };
         let own_id = last_known.epoch.cluster_id;
-        let answers = evidence.members.iter();
-        let answers =
-            answers.filter_map(|(name, stored)| Some((name, stored.client.value()?.cluster_id)));
-        let foreign = answers.filter(|(_, found)| *found != own_id);
+        let cluster_ids = evidence.members.iter();
+        let cluster_ids =
+            cluster_ids.filter_map(|(name, readings)| Some((name, readings.client.value()?.cluster_id)));
+        let foreign = cluster_ids.filter(|(_, found)| *found != own_id);
         let foreign = foreign.map(|(name, found)| (name.clone(), found)).collect();
         let before = std::mem::replace(&mut self.draft.cell.probes.foreign, foreign);
         // Report that a member belongs to the replaced cluster only while the new cluster has a leader, because that
         // report advises stopping the member. During an election, the report is postponed.
-        let has_leader = evidence.voters.as_ref().is_some_and(|set| set.cluster_id == own_id);
-        let ProbeState { foreign, reported_as_replaced: told_old, .. } =
+        let has_leader = evidence.voters.as_ref().is_some_and(|quorum_read| quorum_read.cluster_id == own_id);
+        let ProbeState { foreign, reported_as_replaced: reported, .. } =
             &mut self.draft.cell.probes;
-        told_old.retain(|member| foreign.contains_key(member));
+        reported.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
-            let is_old = has_leader && last_known.rebuilt_from() == Some(*found);
-            if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
+            let is_in_replaced_cluster = has_leader && last_known.rebuilt_from() == Some(*found);
+            if (is_in_replaced_cluster && reported.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
                 self.draft.telemetry.push(TelemetryEvent::Foreign {
                     member,
                     found,
                     ours: own_id,
-                    is_old,
+                    is_old: is_in_replaced_cluster,
                 });
             }
         }
@@ -586,20 +586,20 @@ impl Observer<'_> {
     /// Schedules the next probe for open incidents, counting from when the last one began and not from when it ended. A
     /// slow probe then cannot push two probes further apart than `grace.max_gap`.
     pub(in crate::cell) fn schedule_incident_probe(&mut self, began: Time) {
-        if let Some(gap) = self.smallest_max_gap(false) {
+        if let Some(gap) = self.smallest_max_gap(/* for_node_probes */ false) {
             let due = began.after(gap / 2).max(self.draft.now);
             self.draft.cell.probes.probe_due = self.draft.cell.probes.probe_due.min(due);
         }
     }
 
-    /// The smallest `grace.max_gap` among the open incidents that depend on node probes if `of_nodes` is true, or else
+    /// The smallest `grace.max_gap` among the open incidents that depend on node probes if `for_node_probes`, or else
     /// among those that depend on etcd probes.
-    pub(super) fn smallest_max_gap(&self, of_nodes: bool) -> Option<Duration> {
+    pub(super) fn smallest_max_gap(&self, for_node_probes: bool) -> Option<Duration> {
         let rules = &self.draft.cell.setup.rules.responses;
         let open = self.draft.cell.state.open_incidents();
         let open = open.filter_map(|incident| rules.get(&incident.subject.response));
         let open = open.filter(|response| {
-            self.draft.cell.is_sampled_by_node_probes(response.about) == of_nodes
+            self.draft.cell.is_sampled_by_node_probes(response.about) == for_node_probes
         });
         open.filter(|response| !response.about.uses_custom_evidence())
             .map(|response| response.grace.max_gap)

@@ -68,14 +68,14 @@ impl Cell {
         part: ClusterComponent,
         about: RepairComponent,
     ) -> Option<ComponentHealthChange> {
-        let (domain, subject) = (domain_of(about), self.build_subject("", Vec::new()));
-        let known = self.state.health.get(&part);
-        if domain.is_well(self, &subject)? {
-            return known.map(|_| ComponentHealthChange { part, unhealthy: None });
+        let (component, subject) = (domain_of(about), self.build_subject("", Vec::new()));
+        let recorded = self.state.health.get(&part);
+        if component.is_well(self, &subject)? {
+            return recorded.map(|_| ComponentHealthChange { part, unhealthy: None });
         }
-        let (verdict, why) = domain.verdict(self, &subject);
-        let is_known = known.is_some_and(|unhealthy| unhealthy.current.verdict == verdict);
-        (!is_known).then_some(ComponentHealthChange {
+        let (verdict, why) = component.verdict(self, &subject);
+        let is_recorded = recorded.is_some_and(|unhealthy| unhealthy.current.verdict == verdict);
+        (!is_recorded).then_some(ComponentHealthChange {
             part,
             unhealthy: Some(UnhealthyVerdict { verdict, why }),
         })
@@ -86,8 +86,8 @@ impl Cell {
         let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
         let Some(seen) = seen.filter(|nodes| nodes.read_error.is_none()) else { return Vec::new() };
         let is_new = |(name, state): &(&NodeName, &NodeState)| {
-            let known = self.state.health.get(&ClusterComponent::Node((*name).clone()));
-            known.is_none_or(|unhealthy| unhealthy.current.verdict != state.verdict.label())
+            let recorded = self.state.health.get(&ClusterComponent::Node((*name).clone()));
+            recorded.is_none_or(|unhealthy| unhealthy.current.verdict != state.verdict.label())
         };
         let unhealthy = seen.nodes.iter().filter(|(_, state)| {
             matches!(state.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
@@ -99,15 +99,15 @@ impl Cell {
                 unhealthy: Some(UnhealthyVerdict { verdict, why }),
             }
         });
-        let is_over = |part: &&ClusterComponent| match part {
+        let is_resolved = |part: &&ClusterComponent| match part {
             ClusterComponent::Node(name) => {
                 seen.nodes.get(name).is_none_or(|state| state.verdict == NodeVerdict::Ready)
             }
             ClusterComponent::Etcd | ClusterComponent::Api => false,
         };
-        let over = self.state.health.keys().filter(is_over);
+        let resolved = self.state.health.keys().filter(is_resolved);
         unhealthy
-            .chain(over.map(|part| ComponentHealthChange { part: part.clone(), unhealthy: None }))
+            .chain(resolved.map(|part| ComponentHealthChange { part: part.clone(), unhealthy: None }))
             .collect()
     }
 }

@@ -31,18 +31,18 @@ impl Observer<'_> {
     /// checkpoint at intervals, and sooner if that lacks half of the revisions or predates a backup.
     pub(super) fn request_due_hashes(&mut self) -> Option<HashRequest> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let row = cell.probes.last_known.as_deref();
-        let checkpoint = row.and_then(|row| Some(row.checkpoint.as_ref()?.hash.revision));
-        let revision = row.map_or(0, |row| row.voters.revision);
+        let last_known = cell.probes.last_known.as_deref();
+        let checkpoint = last_known.and_then(|last_known| Some(last_known.checkpoint.as_ref()?.hash.revision));
+        let revision = last_known.map_or(0, |last_known| last_known.voters.revision);
         let probe = cell.last_observation().filter(|probe| probe.evidence.voters.is_some());
-        let is_due = probe.zip(cell.probes.hashed).is_none_or(|(probe, (at, then))| {
+        let is_due = probe.zip(cell.probes.last_hash_request).is_none_or(|(probe, (at, hashed_revision))| {
             checkpoint != Some(revision)
                 && (now.since(at) >= hash_interval(probe)
-                    || revision / 2 > then
+                    || revision / 2 > hashed_revision
                     || cell.state.routines.values().any(|last| last.ended_at > at))
         });
         is_due.then(|| {
-            self.draft.cell.probes.hashed = Some((now, revision));
+            self.draft.cell.probes.last_hash_request = Some((now, revision));
             HashRequest { checkpoint }
         })
     }
@@ -51,23 +51,23 @@ impl Observer<'_> {
     pub(super) fn update_doubts(&mut self, probe: &Observation) {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let Some(read) = &probe.evidence.voters else { return };
-        let (row, known) = (cell.probes.last_known.as_deref(), cell.verdict_context());
+        let (last_known, context) = (cell.probes.last_known.as_deref(), cell.verdict_context());
         if !probe.judgement.voters_current {
             // A read that began before the stored one ended can be lower within one history.
-            if let Some(row) = row.filter(|row| read.began >= row.at)
-                && !known.doubts.iter().any(|it| it.applies_to(read, &probe.evidence, row))
-                && let Lineage::Broken(sign) = Lineage::classify(&probe.evidence, row, &[])
+            if let Some(last_known) = last_known.filter(|last_known| read.began >= last_known.at)
+                && !context.doubts.iter().any(|it| it.applies_to(read, &probe.evidence, last_known))
+                && let Lineage::Broken(sign) = Lineage::classify(&probe.evidence, last_known, &[])
             {
                 self.raise_doubt(sign, probe);
             }
             return;
         }
         // A rebuild ends the doubts with its own loss record.
-        if known.doubts.is_empty() || known.built == Some(read.cluster_id) {
+        if context.doubts.is_empty() || context.built == Some(read.cluster_id) {
             return;
         }
-        let attested = row.filter(|row| row.are_all_voters_attested(known.attested, now));
-        match attested.and(known.attested.values().max_by_key(|it| it.at)) {
+        let attested = last_known.filter(|last_known| last_known.are_all_voters_attested(context.attested, now));
+        match attested.and(context.attested.values().max_by_key(|it| it.at)) {
             Some(last) => {
                 let attribution = Attribution { by: last.by.clone(), reason: last.reason.clone() };
                 self.give_up_former_history(probe, attribution);
@@ -78,9 +78,9 @@ impl Observer<'_> {
 
     /// Journals a doubt about the cluster that `probe` has read.
     pub(in crate::cell) fn raise_doubt(&mut self, sign: DoubtSign, probe: &Observation) {
-        let row = self.draft.cell.probes.last_known.as_deref();
-        if let Some((read, row)) = probe.evidence.voters.as_ref().zip(row) {
-            let doubt = HistoryDoubt::new(sign, read, &probe.evidence, row, self.draft.now);
+        let last_known = self.draft.cell.probes.last_known.as_deref();
+        if let Some((read, last_known)) = probe.evidence.voters.as_ref().zip(last_known) {
+            let doubt = HistoryDoubt::new(sign, read, &probe.evidence, last_known, self.draft.now);
             self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Raised(doubt)));
         }
     }
@@ -88,23 +88,23 @@ impl Observer<'_> {
     /// Stores the WAL directories of stopped voters whose data is a verified copy, if `run` may start them. Otherwise
     /// the run's own starts would look like a majority that has lost its data.
     pub(in crate::cell) fn adopt_copied_wals(&mut self, run: &Run, probe: &Observation) {
-        let Some(row) = &mut self.draft.cell.probes.last_known else { return };
+        let Some(last_known) = &mut self.draft.cell.probes.last_known else { return };
         let copies = probe.judgement.members.iter().filter_map(|(name, member)| {
             let data = probe.evidence.members.get(name)?.data.value()?;
             let is_copy = member.voter
                 && !member.quiesced
                 && member.replaced.is_none()
-                && data.revision_bounds.is_some_and(|(least, _)| least == row.voters.revision)
-                && row.has_same_wal(&probe.evidence, name) == Some(false);
+                && data.revision_bounds.is_some_and(|(least, _)| least == last_known.voters.revision)
+                && last_known.has_same_wal(&probe.evidence, name) == Some(false);
             Some((name.clone(), data.mark.as_ref().filter(|_| is_copy)?.clone()))
         });
         let copies: Vec<_> = copies.collect();
-        let starts = || collect_action_calls(&run.plan.steps).iter().any(|it| it.traits.releases);
-        if !copies.is_empty() && starts() {
-            for (name, mark) in copies {
-                Arc::make_mut(row).marks.insert(name, mark);
+        let starts_members = || collect_action_calls(&run.plan.steps).iter().any(|it| it.traits.releases);
+        if !copies.is_empty() && starts_members() {
+            for (name, wal_mark) in copies {
+                Arc::make_mut(last_known).marks.insert(name, wal_mark);
             }
-            self.draft.last_known = Some(row.clone());
+            self.draft.last_known = Some(last_known.clone());
         }
     }
 }

@@ -38,7 +38,7 @@ impl Observer<'_> {
         let cell = &self.draft.cell;
         let mut times: BTreeMap<_, _> = readings.keys().map(|host| (host.clone(), began)).collect();
         let before = cell.last_nodes_observation().map(|seen| &seen.hosts);
-        for host in cell.waiting_hosts() {
+        for host in cell.hosts_taking_turns() {
             let at = cell.probes.nodes.hosts_probed_at.get(&host).copied();
             let at = at.filter(|at| {
                 began.since(*at) < CARRIED_READING_AGE_MAX && !readings.contains_key(&host)
@@ -70,10 +70,10 @@ impl Cell {
         hosts.extend(
             others.flat_map(|subject| self.hosts_affected_by(subject)).take(PROBED_HOSTS_MAX),
         );
-        let mut waiting: Vec<_> =
-            self.waiting_hosts().into_iter().filter(|host| !hosts.contains(host)).collect();
-        waiting.sort_by_key(|host| self.probes.nodes.hosts_probed_at.get(host).copied());
-        hosts.into_iter().chain(waiting.into_iter().take(PROBED_HOSTS_MAX)).collect()
+        let mut taking_turns: Vec<_> =
+            self.hosts_taking_turns().into_iter().filter(|host| !hosts.contains(host)).collect();
+        taking_turns.sort_by_key(|host| self.probes.nodes.hosts_probed_at.get(host).copied());
+        hosts.into_iter().chain(taking_turns.into_iter().take(PROBED_HOSTS_MAX)).collect()
     }
 
     /// Whether the last probe kept this host's reading from an earlier one.
@@ -83,7 +83,7 @@ impl Cell {
     }
 
     /// The hosts that take turns: those of node incidents, of nodes that are down, and of all open runs.
-    fn waiting_hosts(&self) -> BTreeSet<HostName> {
+    fn hosts_taking_turns(&self) -> BTreeSet<HostName> {
         let subjects = self
             .state
             .open_incidents()
@@ -133,8 +133,8 @@ impl Cell {
                 self.host_of_subject(subject).into_iter().cloned().collect()
             }
             Some(RepairComponent::Api) => {
-                let planes = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
-                planes.map(|(name, _)| name.clone()).collect()
+                let control_plane_hosts = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
+                control_plane_hosts.map(|(name, _)| name.clone()).collect()
             }
             Some(RepairComponent::Etcd | RepairComponent::Network | RepairComponent::Custom)
             | None => Vec::new(),

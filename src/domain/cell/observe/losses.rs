@@ -47,15 +47,15 @@ impl Observer<'_> {
     pub(in crate::cell) fn check_quarantined_wal(&mut self, member: &str, wal: &Json, path: &str) {
         let cell = &self.draft.cell;
         let owner = self.replaced_cluster().zip(wal["member_id"].as_str().and_then(EtcdId::parse));
-        let is_old = cell
+        let is_from_replaced_cluster = cell
             .probes
             .last_known
             .as_ref()
             .zip(owner)
-            .is_some_and(|(row, owner)| row.given_up.contains(&owner));
-        let retained = cell.state.rebuild_losses().next_back().and_then(|loss| loss.retained_term);
-        let is_later = retained.is_some_and(|term| wal["term"].as_u64() > Some(term));
-        if let Some(member) = cell.inventory().member(member).filter(|_| is_old && is_later) {
+            .is_some_and(|(last_known, owner)| last_known.given_up.contains(&owner));
+        let survivor_term = cell.state.rebuild_losses().next_back().and_then(|loss| loss.retained_term);
+        let has_later_term = survivor_term.is_some_and(|term| wal["term"].as_u64() > Some(term));
+        if let Some(member) = cell.inventory().member(member).filter(|_| is_from_replaced_cluster && has_later_term) {
             self.record_old_majority_loss([format!("{}:{path}", member.host)].into());
         }
     }
@@ -91,20 +91,20 @@ impl Observer<'_> {
     pub(super) fn check_for_lost_writes(&mut self, probe: &Observation) {
         let cell = &self.draft.cell;
         let read = probe.evidence.voters.as_ref();
-        let (Some(row), Some(now)) = (cell.probes.last_known.as_deref(), read) else { return };
+        let (Some(last_known), Some(current_read)) = (cell.probes.last_known.as_deref(), read) else { return };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
         let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built.is_some());
-        let is_recorded = cell.state.losses.values().any(|loss| loss.at >= row.at);
-        if now.cluster_id != row.voters.cluster_id
+        let is_recorded = cell.state.losses.values().any(|loss| loss.at >= last_known.at);
+        if current_read.cluster_id != last_known.voters.cluster_id
             || is_rebuilt
             || is_recorded
-            || !is_survivor_outvoted(probe, row, now)
+            || !is_survivor_outvoted(probe, last_known, current_read)
         {
             return;
         }
-        let revisions = (row.voters.revision, now.revision);
-        self.record_history_loss(probe, now, UnboundedReason::LostHistory, revisions);
+        let revisions = (last_known.voters.revision, current_read.revision);
+        self.record_history_loss(probe, current_read, UnboundedReason::LostHistory, revisions);
     }
 
     /// Ends the open doubts in favour of the cluster that `probe` has read, and returns the record of that loss.
@@ -125,29 +125,29 @@ impl Observer<'_> {
             None => self.record_history_loss(probe, read, UnboundedReason::NewHistory, revisions),
         };
         self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Accepted { loss, attribution }));
-        self.draft.cell.probes.hashed = None;
+        self.draft.cell.probes.last_hash_request = None;
         Some(loss)
     }
 
-    /// Records that the cluster of `read` has replaced a history that had reached the revision `last`. It was first
-    /// seen at the revision `first`.
+    /// Records that the cluster of `read`, first seen at `first_new_revision`, has replaced a history that had reached
+    /// `last_old_revision`.
     fn record_history_loss(
         &mut self,
         probe: &Observation,
         read: &QuorumRead,
         cause: UnboundedReason,
-        (last, first): (i64, i64),
+        (last_old_revision, first_new_revision): (i64, i64),
     ) -> LossId {
         let id = LossId(self.draft.cell.ids.next_id(self.draft.now));
         let cell = &self.draft.cell;
-        let clients = cell.probes.last_known.iter().flat_map(|row| row.clients.values().flatten());
+        let clients = cell.probes.last_known.iter().flat_map(|last_known| last_known.clients.values().flatten());
         let loss = Loss {
-            lower: u64::try_from(last.saturating_sub(first)).unwrap_or(0),
+            lower: u64::try_from(last_old_revision.saturating_sub(first_new_revision)).unwrap_or(0),
             upper: LossUpperBound::Unknown(cause),
             window: LossWindow { from: None, until: Some(self.draft.now) },
             clients: clients.cloned().collect::<BTreeSet<_>>().into_iter().collect(),
             ..Loss::with_unknown_bounds(&SurvivingData {
-                revision: last,
+                revision: last_old_revision,
                 ..SurvivingData::default()
             })
         };
@@ -159,8 +159,8 @@ impl Observer<'_> {
             run: RunId(uuid::Uuid::nil()),
             survivor: survivor.clone(),
             survivor_id: read.members.get(survivor).map_or_default(|listed| listed.id),
-            retained_revision: first,
-            restored_revision: (read.revision < last).then_some(read.revision),
+            retained_revision: first_new_revision,
+            restored_revision: (read.revision < last_old_revision).then_some(read.revision),
             retained_term: None,
             raft_term: read.term,
             raft_index: read.index,
@@ -180,11 +180,11 @@ impl Observer<'_> {
 /// Whether most voters lost their data and came back under their old member IDs, and now share a leader with a voter
 /// that still has its data. Their votes may have elected a leader that lacks acknowledged writes. Unlike a mere doubt
 /// about the history, this cannot be undone by stopping them.
-fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, now: &QuorumRead) -> bool {
+fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, current_read: &QuorumRead) -> bool {
     let (mut emptied, mut is_emptied_voting, mut is_survivor_voting) = (0, false, false);
     for (name, voter) in before.voters.voters() {
         let readings = probe.evidence.members.get(name);
-        let Some((data, mark)) =
+        let Some((data, known_wal_mark)) =
             readings.and_then(|one| one.data.value()).zip(before.marks.get(name))
         else {
             continue;
@@ -192,9 +192,9 @@ fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, now: &Quor
         let status = readings.and_then(|one| one.client.value());
         let is_voting =
             status.is_some_and(|status| status.member_id == voter.id && status.leader.is_some());
-        if data.state == DataState::Present && data.mark.as_ref().is_none_or(|own| own == mark) {
+        if data.state == DataState::Present && data.mark.as_ref().is_none_or(|current| current == known_wal_mark) {
             is_survivor_voting |= is_voting;
-        } else if now.members.get(name).is_some_and(|listed| listed.id == voter.id) {
+        } else if current_read.members.get(name).is_some_and(|listed| listed.id == voter.id) {
             emptied += 1;
             is_emptied_voting |= is_voting && data.state == DataState::Present;
         }

@@ -148,7 +148,7 @@ fn responding_hosts(evidence: &EtcdEvidence) -> BTreeSet<HostName> {
 impl Observer<'_> {
     /// Starts a probe of the API servers and nodes if one is due.
     pub(super) fn start_node_probe(&mut self) {
-        let (now, is_open) = (self.draft.now, self.draft.cell.has_open_incident_or_run());
+        let (now, has_open_incident_or_run) = (self.draft.now, self.draft.cell.has_open_incident_or_run());
         let probes = &mut self.draft.cell.probes.nodes;
         if self.draft.cell.setup.cluster.kubernetes.is_none()
             || probes.probe_requested_at.is_some()
@@ -156,15 +156,15 @@ impl Observer<'_> {
         {
             return;
         }
-        let is_back =
+        let has_api_just_recovered =
             probes.api_recovered_at.is_some_and(|at| now.since(at) < API_RECOVERY_SETTLE_TIME);
         let seen = probes.observation.as_ref();
-        let was_silent = seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
+        let was_last_probe_slow = seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
         probes.probe_requested_at = Some(now);
         let hosts = self.draft.cell.hosts_to_probe();
         let pods = self.draft.cell.nodes_needing_pod_list(now);
-        let wanted = NodeProbeRequest { hosts, pods, leases: is_open || is_back, was_silent };
-        self.draft.effects.push(Effect::LookAtNodes(wanted));
+        let request = NodeProbeRequest { hosts, pods, leases: has_open_incident_or_run || has_api_just_recovered, was_silent: was_last_probe_slow };
+        self.draft.effects.push(Effect::LookAtNodes(request));
     }
 
     /// Schedules a step for the next node probe.
@@ -179,8 +179,8 @@ impl Observer<'_> {
     /// Applies a probe of the API servers and nodes. `None` means that it returned no result.
     pub(in crate::cell) fn apply_node_probe(&mut self, result: Option<&NodeProbeResult>) {
         let now = self.draft.now;
-        let asked = self.draft.cell.probes.nodes.probe_requested_at.take().unwrap_or(now);
-        let began = result.map_or(asked, |result| result.began);
+        let requested_at = self.draft.cell.probes.nodes.probe_requested_at.take().unwrap_or(now);
+        let began = result.map_or(requested_at, |result| result.began);
         if began < self.draft.cell.probes.inventory_changed_at {
             return; // The probe used an old inventory entry, and the next one is already due.
         }
@@ -204,7 +204,7 @@ impl Observer<'_> {
             NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
         let probes = &mut self.draft.cell.probes.nodes;
         probes.observation = Some(Arc::new(seen));
-        if probes.due <= asked {
+        if probes.due <= requested_at {
             probes.due = now.after(self.draft.cell.setup.probe_interval);
         }
         self.record_kubernetes_health();
@@ -214,11 +214,11 @@ impl Observer<'_> {
             self.draft.executor(id).cancel_if_node_replaced();
         }
         self.draft.incident_handler().open_alerted_incidents();
-        self.draft.incident_handler().open_triggered_incidents(true);
-        self.draft.incident_handler().sample_open_incidents(true);
-        let gap = self.smallest_max_gap(true);
+        self.draft.incident_handler().open_triggered_incidents(/* after a node probe */ true);
+        self.draft.incident_handler().sample_open_incidents(/* after a node probe */ true);
+        let gap = self.smallest_max_gap(/* for_node_probes */ true);
         let probes = &mut self.draft.cell.probes.nodes;
-        probes.due = gap.map_or(probes.due, |gap| probes.due.min(asked.after(gap / 2).max(now)));
+        probes.due = gap.map_or(probes.due, |gap| probes.due.min(requested_at.after(gap / 2).max(now)));
     }
 
     fn assess_api_servers(&self, result: &NodeProbeResult) -> Servers {
@@ -231,12 +231,12 @@ impl Observer<'_> {
             |isolation| servers::judge(&result.servers, isolation, &reachable, &result.hosts);
         // Without etcd, only the API servers can show that quorate reaches the cluster.
         let inventory = self.draft.cell.inventory();
-        let is_refutable = |probe: &Observation| {
+        let can_api_refute_isolation = |probe: &Observation| {
             !inventory.has_etcd()
                 && isolation::is_only_monitoring_silent(&probe.evidence, inventory)
         };
-        let direct = (isolation.is_some() && probe.is_some_and(is_refutable)).then(|| judge(None));
-        direct.filter(Servers::is_answering).unwrap_or_else(|| judge(isolation))
+        let ignoring_isolation = (isolation.is_some() && probe.is_some_and(can_api_refute_isolation)).then(|| judge(None));
+        ignoring_isolation.filter(Servers::is_answering).unwrap_or_else(|| judge(isolation))
     }
 
     /// The verdicts on the nodes; none where they were never read.
@@ -250,15 +250,15 @@ impl Observer<'_> {
         let probes = &mut self.draft.cell.probes.nodes;
         probes.known = read.and_then(|read| read.value()).cloned().or(probes.known.take());
         let (now, hosts) = (self.draft.now, self.hosts_of_nodes());
-        let frozen = self.draft.cell.write_refusal_reason();
+        let write_refusal = self.draft.cell.write_refusal_reason();
         let own_cordons = self.draft.cell.nodes_with_own_cordon();
         let probes = &mut self.draft.cell.probes.nodes;
         let before = probes.observation.clone();
-        let was_away = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
+        let was_api_unresponsive = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
         let heartbeats = Arc::make_mut(&mut probes.heartbeats);
         if !servers.is_answering() {
             heartbeats.clear_history();
-        } else if was_away || frozen.is_some() {
+        } else if was_api_unresponsive || write_refusal.is_some() {
             heartbeats.clear_history();
             probes.api_recovered_at = Some(now);
         }
@@ -268,9 +268,9 @@ impl Observer<'_> {
             Some(None) => heartbeats.clear_if_stale(began),
             None => heartbeats.clear_history(), // Leases are no longer listed, so the old readings would never expire.
         }
-        let unread = match read {
+        let read_error = match read {
             _ if !servers.is_answering() => Some(servers.reason.clone()),
-            _ if frozen.is_some() => frozen,
+            _ if write_refusal.is_some() => write_refusal,
             // Also treat the nodes as unread if the leases cannot be listed. An API server that cannot serve a current
             // list may still serve stale nodes to a watch.
             Some(read) => read.detail().map(str::to_owned).or_else(|| {
@@ -278,9 +278,9 @@ impl Observer<'_> {
             }),
             None => None,
         };
-        let probe = NodeVerdictInputs {
+        let inputs = NodeVerdictInputs {
             nodes: probes.known.as_ref()?,
-            read_error: unread.as_deref(),
+            read_error: read_error.as_deref(),
             heartbeats: &probes.heartbeats,
             is_settled: probes
                 .api_recovered_at
@@ -289,7 +289,7 @@ impl Observer<'_> {
             now,
         };
         let mut nodes = verdict::judge(
-            &probe,
+            &inputs,
             before.as_ref().and_then(|seen| seen.nodes.as_ref()),
             &own_cordons,
         );

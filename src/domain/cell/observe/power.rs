@@ -85,8 +85,8 @@ impl Cell {
     pub(in crate::cell) fn unreachable_member_hosts(&self) -> impl Iterator<Item = &HostName> {
         let hosts = self.last_observation().into_iter().flat_map(|probe| &probe.evidence.hosts);
         let members = &self.inventory().etcd.members;
-        let silent = hosts.filter(|(_, host)| !host.reachable).map(|(name, _)| name);
-        silent.filter(|host| members.iter().any(|member| member.host == **host))
+        let unreachable = hosts.filter(|(_, host)| !host.reachable).map(|(name, _)| name);
+        unreachable.filter(|host| members.iter().any(|member| member.host == **host))
     }
 
     /// Whether the controller of an unreachable etcd host has yet to be read, as just after a restart.
@@ -136,13 +136,13 @@ impl Observer<'_> {
         let mut states = cell.hosts_needing_power_state();
         states.truncate(PROBED_CONTROLLERS_MAX);
         // A mapping check waits for the host, which would delay the states during an outage.
-        let room = if states.is_empty() || !cell.has_open_incident_or_run() {
+        let free_slots = if states.is_empty() || !cell.has_open_incident_or_run() {
             PROBED_CONTROLLERS_MAX - states.len()
         } else {
             0
         };
         let mappings = cell.hosts_needing_mapping_check(now).filter(|host| !states.contains(host));
-        let mappings: Vec<_> = mappings.take(room).cloned().collect();
+        let mappings: Vec<_> = mappings.take(free_slots).cloned().collect();
 
         let probes = &mut self.draft.cell.probes.power;
         if states.is_empty() && mappings.is_empty() {
@@ -199,9 +199,9 @@ impl Observer<'_> {
             PowerMapping { host: host.clone(), controller, check: reading.check_mapping()? };
         let stored = cell.state.power_mappings.get(host);
         // A check that identifies nothing clears a mismatch, but must not erase a known identity.
-        let clears =
+        let is_mismatch =
             |stored: &PowerMapping| matches!(stored.check, MappingCheck::Mismatched { .. });
-        let is_news = mapping.check != MappingCheck::Unidentified || stored.is_some_and(clears);
-        (is_news && stored != Some(&mapping)).then_some(mapping)
+        let is_informative = mapping.check != MappingCheck::Unidentified || stored.is_some_and(is_mismatch);
+        (is_informative && stored != Some(&mapping)).then_some(mapping)
     }
 }

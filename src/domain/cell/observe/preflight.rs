@@ -48,16 +48,16 @@ impl PreflightState {
 
     /// Stores a round's findings. If probes start the repairs, a broken alert route is a gap instead of a failure.
     fn store_findings(&mut self, found: &[Finding], needs_alerts: bool, now: Time) {
-        let what = Capability::Alerts.label();
+        let alerts_label = Capability::Alerts.label();
         let (broken, checks): (Vec<_>, Vec<_>) = found
             .iter()
             .cloned()
             .partition(|one| !needs_alerts && !one.ok && one.capability == Capability::Alerts);
         let route = broken.into_iter().map(|one| CoverageGap {
-            kind: what,
+            kind: alerts_label,
             text: format!("Only probes can start repairs: {}", one.text),
         });
-        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.kind != what);
+        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.kind != alerts_label);
         let gaps: Vec<_> = others.cloned().chain(route).collect();
         self.gaps = (!gaps.is_empty()).then(|| gaps.into());
         self.last = Some((now, Arc::new(checks.as_slice().into())));
@@ -97,36 +97,36 @@ impl Cell {
         )
     }
 
-    /// The failed preflight checks whose `Capability` satisfies the predicate `such`. Cheap if there are none.
-    pub fn failed_findings(&self, such: impl Fn(Capability) -> bool) -> Vec<Finding> {
+    /// The failed preflight checks whose `Capability` satisfies `is_selected`. Cheap if there are none.
+    pub fn failed_findings(&self, is_selected: impl Fn(Capability) -> bool) -> Vec<Finding> {
         let Some((_, found)) = &self.probes.preflight.last else { return Vec::new() };
-        let found = found.any_failed(&such).then(|| found.iter()).into_iter().flatten();
-        let mut lacking: Vec<_> = found
+        let found = found.any_failed(&is_selected).then(|| found.iter()).into_iter().flatten();
+        let mut failed: Vec<_> = found
             .chain(self.configuration_findings())
-            .filter(|one| !one.ok && such(one.capability))
+            .filter(|one| !one.ok && is_selected(one.capability))
             .collect();
-        lacking.sort_by_key(|one| one.capability);
-        lacking
+        failed.sort_by_key(|one| one.capability);
+        failed
     }
 
     fn configuration_findings(&self) -> impl Iterator<Item = Finding> {
-        let bad = |what, text: &str| Finding::new(what, self.name(), Err(text.to_owned()));
+        let failed_finding = |capability, text: &str| Finding::new(capability, self.name(), Err(text.to_owned()));
         let warnings = self.probes.warnings.iter();
-        let unfit =
+        let findings =
             warnings.filter(|one| matches!(one.about, WarningKind::Members | WarningKind::Vantage));
-        let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
+        let findings = findings.map(move |one| failed_finding(Capability::Inventory, &one.text));
         let disks = self.probes.warnings.iter().filter(|one| one.about == WarningKind::DiskSpace);
-        let unfit = unfit.chain(disks.map(move |one| bad(Capability::Data, &one.text)));
+        let findings = findings.chain(disks.map(move |one| failed_finding(Capability::Data, &one.text)));
         let no_responses = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         let no_responses =
-            self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, no_responses));
-        unfit.chain(self.unknown_query_findings()).chain(no_responses)
+            self.setup.rules.responses.is_empty().then(|| failed_finding(Capability::Rules, no_responses));
+        findings.chain(self.unknown_query_findings()).chain(no_responses)
     }
 
     /// The voters from which earlier runs' leftovers may be removed: those that follow the leader while no run or
     /// operator is working on the cluster. They are already running, so removing a leftover cannot start a member.
     fn voters_ready_for_leftover_cleanup(&self, now: Time) -> Vec<MemberName> {
-        let is_at_rest = |probe: &&Observation| {
+        let is_cluster_idle = |probe: &&Observation| {
             self.inventory().mode != Mode::Observe
                 && !self.is_paused_or_in_maintenance(now)
                 && self.state.control_plane_run().is_none()
@@ -135,19 +135,19 @@ impl Cell {
                 && probe.judgement.has_quorum()
         };
         let members =
-            self.last_observation().filter(is_at_rest).map(|probe| &probe.judgement.members);
+            self.last_observation().filter(is_cluster_idle).map(|probe| &probe.judgement.members);
         let members = members.into_iter().flatten();
-        let part = members.filter(|(_, member)| member.voter && member.follows == Some(true));
-        part.map(|(name, _)| name.clone()).collect()
+        let followers = members.filter(|(_, member)| member.voter && member.follows == Some(true));
+        followers.map(|(name, _)| name.clone()).collect()
     }
 }
 
 impl Observer<'_> {
     /// Starts the preflight checks if they are due or requested.
     pub(super) fn start_preflight(&mut self) {
-        let is_calm = self.draft.cell.probes.observation.is_some()
+        let may_run_unrequested = self.draft.cell.probes.observation.is_some()
             && self.draft.cell.state.open_incidents().next().is_none();
-        let (now, at_rest) =
+        let (now, voters_to_clean) =
             (self.draft.now, self.draft.cell.voters_ready_for_leftover_cleanup(self.draft.now));
         let members = self
             .draft
@@ -160,23 +160,23 @@ impl Observer<'_> {
         // repeated without waiting for it to close.
         let has_recovered = self.draft.cell.state.control_plane_run().is_none()
             && following >= self.draft.cell.inventory().etcd.members.len();
-        let examination = &mut self.draft.cell.probes.preflight;
-        let is_calm = is_calm || (has_recovered && examination.failures > 0);
+        let preflight = &mut self.draft.cell.probes.preflight;
+        let may_run_unrequested = may_run_unrequested || (has_recovered && preflight.failures > 0);
         // Also check again when members return, because an outage without an alert opens no incident.
-        let is_due = examination.next_due_time() <= now || following > examination.following;
-        let is_wanted = !examination.waiting.is_empty() || (is_calm && is_due);
-        if is_wanted && examination.requested_at.is_none() {
-            examination.requested_at = Some(now);
-            (examination.ran_during_incident, examination.following) = (!is_calm, following);
-            self.draft.effects.push(Effect::Examine(at_rest));
+        let is_due = preflight.next_due_time() <= now || following > preflight.following;
+        let is_wanted = !preflight.waiting.is_empty() || (may_run_unrequested && is_due);
+        if is_wanted && preflight.requested_at.is_none() {
+            preflight.requested_at = Some(now);
+            (preflight.ran_during_incident, preflight.following) = (!may_run_unrequested, following);
+            self.draft.effects.push(Effect::Examine(voters_to_clean));
         }
     }
 
     /// Schedules a step for the next round of checks.
     pub(super) fn schedule_preflight_wakeup(&mut self) {
-        let examination = &self.draft.cell.probes.preflight;
-        if examination.requested_at.is_none() && examination.last.is_some() {
-            let due = examination.next_due_time();
+        let preflight = &self.draft.cell.probes.preflight;
+        if preflight.requested_at.is_none() && preflight.last.is_some() {
+            let due = preflight.next_due_time();
             if due > self.draft.now {
                 self.draft.wake_at(due);
             }
@@ -200,22 +200,22 @@ impl Observer<'_> {
     /// Stores the results of the checks, and replies to the waiting callers.
     pub(in crate::cell) fn apply_preflight_results(&mut self, found: &[Finding]) {
         let now = self.draft.now;
-        let examination = &mut self.draft.cell.probes.preflight;
-        let began = examination.requested_at.take().unwrap_or(now);
-        let seen_from = self.draft.cell.probes.inventory_changed_at;
+        let preflight = &mut self.draft.cell.probes.preflight;
+        let began = preflight.requested_at.take().unwrap_or(now);
+        let inventory_changed_at = self.draft.cell.probes.inventory_changed_at;
         let needs_alerts = !self.draft.cell.inventory().has_probe_trigger();
-        let examination = &mut self.draft.cell.probes.preflight;
-        if began < seen_from {
+        let preflight = &mut self.draft.cell.probes.preflight;
+        if began < inventory_changed_at {
             return; // The checks used an old inventory entry, and the next round is already due.
         }
-        examination.store_findings(found, needs_alerts, now);
+        preflight.store_findings(found, needs_alerts, now);
         // A cluster that has never alerted fails the `alerts` check, and that is no reason to repeat all others.
         let has_failed = found.iter().any(|one| !one.ok && one.capability != Capability::Alerts);
-        examination.failures = if has_failed { examination.failures.saturating_add(1) } else { 0 };
+        preflight.failures = if has_failed { preflight.failures.saturating_add(1) } else { 0 };
         // A caller who asked after this round began may have fixed something since, and waits for the next.
         let (waiting, later): (Vec<_>, Vec<_>) =
-            examination.take_waiters().into_iter().partition(|(_, since)| *since <= began);
-        examination.waiting = later;
+            preflight.take_waiters().into_iter().partition(|(_, since)| *since <= began);
+        preflight.waiting = later;
         let name = self.draft.cell.name();
         for (ticket, _) in waiting {
             let answer = if found.is_empty() {

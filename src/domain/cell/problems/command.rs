@@ -23,7 +23,7 @@ pub enum Command {
     Clean(RunId),
     /// Deny a run's request.
     Deny(RunId),
-    /// Deny a run's request, and hold its incident.
+    /// Deny a run's request, and suspend its incident's repairs for a while.
     Snooze(RunId),
     /// Try an incident's repair again now.
     Retry(IncidentId),

@@ -23,18 +23,18 @@ impl Cell {
             return;
         }
         let (name, probe) = (self.name(), self.last_observation());
-        let of_cluster = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
+        let cluster_problem = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
         let quorum = probe.and_then(|probe| self.quorum_problem(probe));
         let quorum = quorum.or_else(|| self.unprobed_problem(now));
         // The known cluster may be lost although another history serves in its place.
         let is_lost = probe.is_some_and(|probe| probe.judgement.lacks_quorum());
         all.extend(quorum.map(|(kind, summary)| Problem {
             impact: if is_lost { Impact::Outage } else { kind.impact() },
-            ..of_cluster(kind, summary)
+            ..cluster_problem(kind, summary)
         }));
         for warning in &self.probes.warnings {
             match warning.about {
-                WarningKind::Split => all.push(of_cluster(
+                WarningKind::Split => all.push(cluster_problem(
                     ProblemKind::Split,
                     format!("etcd in {name} has split into two clusters, each with a leader."),
                 )),
@@ -65,7 +65,7 @@ impl Cell {
                 alarm::CORRUPT => (ProblemKind::Corrupt, "a member's data is corrupt"),
                 _ => continue,
             };
-            all.push(of_cluster(kind, format!("etcd in {name} rejects writes, because {cause}.")));
+            all.push(cluster_problem(kind, format!("etcd in {name} rejects writes, because {cause}.")));
         }
         if probe.judgement.has_quorum() {
             self.add_member_problems(probe, now, all);
@@ -177,15 +177,15 @@ fn classify_unproven(probe: &Observation) -> ProblemKind {
         return if is_trusted { ProblemKind::EtcdUnknown } else { ProblemKind::HistoryChanged };
     }
     let voters = || judgement.voters.iter().filter_map(|name| evidence.members.get(name));
-    let answers = || voters().filter_map(|readings| readings.client.value());
-    if answers().any(|status| status.leader.is_some()) {
+    let statuses = || voters().filter_map(|readings| readings.client.value());
+    if statuses().any(|status| status.leader.is_some()) {
         return if evidence.refused { ProblemKind::EtcdUnknown } else { ProblemKind::NotServing };
     }
-    let metrics = || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
-    if metrics().any(|has_leader| has_leader) {
+    let has_leader_metrics = || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
+    if has_leader_metrics().any(|has_leader| has_leader) {
         return ProblemKind::EtcdUnknown;
     }
-    if answers().next().is_some() || metrics().next().is_some() {
+    if statuses().next().is_some() || has_leader_metrics().next().is_some() {
         return ProblemKind::NoLeader;
     }
     let is_rejected = voters().any(|readings| {

@@ -19,7 +19,8 @@ impl Cell {
         response.map_or_default(|it| it.grace.r#for + it.guards.tolerance)
     }
 
-    /// Whether `observe` mode, a pause, maintenance or a silence holds a problem, even one that no playbook repairs.
+    /// Whether an operator has suspended a problem's repair with `observe` mode, a pause, maintenance or a silence of
+    /// its alerts. This can be true even of a problem that no playbook repairs.
     pub fn is_on_hold(&self, problem: &Problem, now: Time) -> bool {
         let is_silenced = |response: &Response| {
             self.are_alerts_silenced(response, &self.subject_for_problem(problem, response), now)

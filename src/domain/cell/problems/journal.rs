@@ -1,4 +1,4 @@
-//! The problems that the journal shows: open incidents and runs, what runs have left behind, and holds.
+//! The problems that the journal shows: open incidents and runs, what runs have left behind, and pauses.
 
 use super::{Problem, ProblemKind, ProblemSubject};
 use crate::{
@@ -20,24 +20,24 @@ impl Cell {
         let subject = &incident.subject;
         let response = self.response(subject.response.as_str())?;
         let streaks = self.streaks_of(incident.id);
-        let is_seen = incident.confirmed_at.is_some()
+        let may_have_fault = incident.confirmed_at.is_some()
             || incident.is_repairing()
             || incident.operator_call.is_some()
             || streaks.confirming.progress().samples > 0
             || (response.about.uses_custom_evidence() && streaks.first_sample.is_none());
         let is_unchecked = incident.decision_reason() == Some(Reason::Unknown);
-        if !is_seen && !is_unchecked {
+        if !may_have_fault && !is_unchecked {
             return None;
         }
         let kind = if is_unchecked { ProblemKind::AlertUnchecked } else { ProblemKind::Incident };
-        let is_over = streaks.first_sample.is_some() && streaks.confirming.progress().samples == 0;
+        let is_no_longer_confirmed = streaks.first_sample.is_some() && streaks.confirming.progress().samples == 0;
         let summary = self.custom_alert_status(subject).unwrap_or_else(|| {
             let name = self.subject_name(response.about, subject);
             if is_unchecked {
                 format!("quorate cannot check the alerts of {} for {name}.", response.name)
-            } else if let Some((_, playbook)) = incident.open_runs().next().filter(|_| is_over) {
+            } else if let Some((_, playbook)) = incident.open_runs().next().filter(|_| is_no_longer_confirmed) {
                 format!("The repair of {name} with {playbook} has not finished yet.")
-            } else if is_over {
+            } else if is_no_longer_confirmed {
                 format!("{} still has an open incident for {name}.", response.name)
             } else {
                 let described = format!(
@@ -116,21 +116,21 @@ impl Cell {
     fn overdue_problems(&self, now: Time) -> Vec<Problem> {
         let mut all = Vec::new();
         for (playbook, every) in &self.inventory().schedule {
-            let Some(last) = self.state.routines.get(playbook) else { continue };
+            let Some(history) = self.state.routines.get(playbook) else { continue };
             let rules = self.setup.rules.playbooks.get(playbook);
-            let late =
-                last.succeeded_at.map(|at| at.after(every.saturating_mul(OVERDUE_INTERVALS)));
-            let late =
-                late.filter(|late| *late < now && rules.is_some_and(|it| it.may_be_scheduled()));
-            let (since, what) = match (&last.failed_at, late.zip(last.succeeded_at)) {
-                (_, Some((late, at))) => {
-                    (late, format!("has not succeeded since {}", text::time(at)))
+            let overdue_at =
+                history.succeeded_at.map(|at| at.after(every.saturating_mul(OVERDUE_INTERVALS)));
+            let overdue_at =
+                overdue_at.filter(|overdue_at| *overdue_at < now && rules.is_some_and(|it| it.may_be_scheduled()));
+            let (since, what) = match (&history.failed_at, overdue_at.zip(history.succeeded_at)) {
+                (_, Some((overdue_at, at))) => {
+                    (overdue_at, format!("has not succeeded since {}", text::time(at)))
                 }
-                (Some(_), None) => (last.ended_at, "failed in its last run".to_owned()),
+                (Some(_), None) => (history.ended_at, "failed in its last run".to_owned()),
                 (None, None) => continue,
             };
             let upload =
-                last.pending_upload.as_ref().map(|_| " Its newest backup is not in the bucket.");
+                history.pending_upload.as_ref().map(|_| " Its newest backup is not in the bucket.");
             let summary = format!(
                 "The scheduled {playbook} of {} {what}.{}",
                 self.name(),
@@ -181,8 +181,8 @@ impl Cell {
                 summary,
             ));
         }
-        let left = self.state.follow_ups.iter().filter(|one| one.kind == FollowUpKind::Leftovers);
-        for run in left.filter_map(|follow_up| self.state.runs.get(&follow_up.run)) {
+        let manual_work = self.state.follow_ups.iter().filter(|one| one.kind == FollowUpKind::Leftovers);
+        for run in manual_work.filter_map(|follow_up| self.state.runs.get(&follow_up.run)) {
             let summary = format!(
                 "{} in {name} ({}) has left work to finish by hand.",
                 run.plan.playbook,

@@ -14,7 +14,7 @@ impl Cell {
     pub(super) fn add_kubernetes_problems(&self, now: Time, all: &mut Vec<Problem>) {
         let Some(seen) = self.last_nodes_observation() else { return };
         let name = self.name();
-        let unread = seen
+        let read_error = seen
             .nodes
             .as_ref()
             .map_or(Some("they were never listed"), |nodes| nodes.read_error.as_deref());
@@ -44,13 +44,13 @@ impl Cell {
             }
             ApiServerVerdict::Up => {}
         }
-        if let Some(why) = unread.filter(|_| seen.servers.is_answering()) {
+        if let Some(why) = read_error.filter(|_| seen.servers.is_answering()) {
             let summary = format!("The nodes of {name} cannot be read: {}", text::sentence(why));
             add(ProblemKind::KubernetesUnknown, None, summary);
         }
-        let nodes = seen.nodes.iter().filter(|_| unread.is_none()).flat_map(|nodes| &nodes.nodes);
+        let nodes = seen.nodes.iter().filter(|_| read_error.is_none()).flat_map(|nodes| &nodes.nodes);
         all.extend(nodes.filter_map(|(node, state)| self.node_problem(node, state, now)));
-        all.extend(self.budget_problem(now).filter(|_| unread.is_none()));
+        all.extend(self.budget_problem(now).filter(|_| read_error.is_none()));
     }
 
     /// Reports that the next repair would find no room in the disruption budget, and that none will free up by itself.
@@ -76,7 +76,7 @@ impl Cell {
         let record = || self.state.health.get(&ClusterComponent::Node(node.clone()));
         let down_since = || record().map_or(state.since, |record| record.since);
         let disrupted = self.state.disruptions.nodes.get(node);
-        let is_left = disrupted.is_some_and(|one| {
+        let is_left_by_finished_run = disrupted.is_some_and(|one| {
             self.state.runs.get(&one.run).is_none_or(|run| run.finished.is_some())
         });
         let (kind, since, what) = match state.verdict {
@@ -90,7 +90,7 @@ impl Cell {
             }
             NodeVerdict::Excluded if disrupted.is_some() && state.node.cordoned => {
                 let kind =
-                    if is_left { ProblemKind::NodeOutOfService } else { ProblemKind::NodeDown };
+                    if is_left_by_finished_run { ProblemKind::NodeOutOfService } else { ProblemKind::NodeDown };
                 (kind, down_since(), "is not ready, and quorate has cordoned it".into())
             }
             NodeVerdict::Unknown if record().is_some() => (
@@ -98,7 +98,7 @@ impl Cell {
                 down_since(),
                 format!("was down, and has not been seen ready since ({})", state.why),
             ),
-            NodeVerdict::Ready if is_left && !(state.has_own_cordon && state.needs_repair()) => (
+            NodeVerdict::Ready if is_left_by_finished_run && !(state.has_own_cordon && state.needs_repair()) => (
                 ProblemKind::NodeOutOfService,
                 now,
                 "is ready, but quorate has left it out of service".into(),

@@ -71,8 +71,8 @@ impl Cell {
         let signals = subject_signals(self, &subject, response, now);
         let mut bindings = response_bindings(self, &subject, &signals, now);
         // An operator need not wait for a member's grace period.
-        let away = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
-        bindings.values.insert("away".into(), Value::list(away.collect()));
+        let absent_voters = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
+        bindings.values.insert("away".into(), Value::list(absent_voters.collect()));
         let (next, end) = (incident.map_or(0, |one| one.rung), response.ladder.len());
         let rung = incident.and_then(|one| IncidentGuards::new(self, one, response, now).rung());
         let rung = rung.or_else(|| response.first_eligible_rung(next..end, &bindings));

@@ -141,7 +141,8 @@ impl Problem {
         matches!(self.need, Some(OperatorNeed::Approval | OperatorNeed::Parked))
     }
 
-    /// Whether it is an outage, or stays as it is until an operator acts.
+    /// Whether it waits for an operator or, unless it is a symptom, is an outage, an open circuit breaker, or a risk
+    /// that no incident or run will repair.
     pub fn is_pressing(&self) -> bool {
         let is_unhandled =
             !self.may_be_repaired && self.run.is_none() && self.impact == Impact::AtRisk;
@@ -158,12 +159,12 @@ impl Problem {
 impl Cell {
     /// Whether the fault that a response repairs is an outage at present.
     pub(in crate::cell) fn is_outage_of(&self, response: &Response, now: Time) -> bool {
-        let is_its = |it: &Problem| it.kind.responses().contains(&response.name.as_str());
+        let is_repaired_by_response = |it: &Problem| it.kind.responses().contains(&response.name.as_str());
         response.impact == Impact::Outage
             || self
                 .observed_problems(now)
                 .iter()
-                .any(|it| it.impact == Impact::Outage && is_its(it))
+                .any(|it| it.impact == Impact::Outage && is_repaired_by_response(it))
     }
 
     /// The cluster's current problems, the most urgent first. Empty if nothing needs attention.

@@ -67,16 +67,16 @@ impl Cell {
             self.state.control_plane_run().is_some_and(|run| !run.waits_for_operator())
                 || self.is_paused_or_in_maintenance(now)
         };
-        let new = problems.iter().filter_map(|problem| {
+        let new_dropouts = problems.iter().filter_map(|problem| {
             let ProblemSubject::Member(name) = &problem.subject else { return None };
             let is_new = problem.kind == ProblemKind::MemberDown
                 && self.probes.onsets.start_of(problem).is_none();
             (is_new && !is_planned()).then(|| (name.clone(), now))
         });
-        let new: Vec<_> = new.collect();
+        let new_dropouts: Vec<_> = new_dropouts.collect();
         let dropouts = &mut self.probes.onsets.dropouts;
         dropouts.retain(|(_, at)| now.since(*at) < FLAPPING_PERIOD);
-        dropouts.extend(new);
+        dropouts.extend(new_dropouts);
     }
 
     /// The problem of a voter that recovers within each grace period, and so is never repaired.

@@ -48,8 +48,8 @@ pub(super) struct PreviewedChanges {
 impl RunExecutor<'_> {
     /// Whether the previews for this step's request are still being read.
     pub(super) fn awaits_previews(&self, at: &LocatedStep<'_>) -> bool {
-        let own = self.work.previews.as_ref().filter(|it| it.requesting_step == at.path);
-        own.is_some_and(|it| !it.requested.is_empty())
+        let previews = self.work.previews.as_ref().filter(|it| it.requesting_step == at.path);
+        previews.is_some_and(|it| !it.requested.is_empty())
     }
 
     /// The changes of the steps from `at` on whose arguments are known. `None` while they are being read.
@@ -59,21 +59,21 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         probe: &Observation,
     ) -> Option<PreviewedChanges> {
-        let own = self.work.previews.take().filter(|it| it.requesting_step == at.path);
-        let previews = own.unwrap_or_else(|| self.request_previews(run, at, probe));
+        let in_progress = self.work.previews.take().filter(|it| it.requesting_step == at.path);
+        let previews = in_progress.unwrap_or_else(|| self.request_previews(run, at, probe));
         if !previews.requested.is_empty() {
             self.work.previews = Some(previews);
             return None;
         }
-        let mut all = PreviewedChanges::default();
+        let mut previewed = PreviewedChanges::default();
         for (step, result) in previews.results {
             match result {
-                Some(Ok(change)) => all.changes.push(StepChange { step, change }),
-                Some(Err(failure)) => all.failures.push((step, failure)),
+                Some(Ok(change)) => previewed.changes.push(StepChange { step, change }),
+                Some(Err(failure)) => previewed.failures.push((step, failure)),
                 None => {}
             }
         }
-        Some(all)
+        Some(previewed)
     }
 
     fn request_previews(
@@ -83,32 +83,32 @@ impl RunExecutor<'_> {
         probe: &Observation,
     ) -> ChangePreviews {
         let (now, catalogue) = (self.draft.now, self.draft.cell.setup.catalogue.clone());
-        let is_described =
+        let can_preview =
             |action: &str| catalogue.get(action).is_some_and(|it| it.describes_change);
         let mut previews = ChangePreviews {
             requesting_step: at.path.clone(),
             requested: BTreeMap::new(),
             results: Vec::new(),
         };
-        if !collect_action_calls(&run.plan.steps).iter().any(|call| is_described(&call.action)) {
+        if !collect_action_calls(&run.plan.steps).iter().any(|call| can_preview(&call.action)) {
             return previews;
         }
         let calls = predict_remaining(run, &at.path, &self.draft.cell, probe, now).calls;
-        let calls = calls.into_iter().filter(|(_, call)| is_described(&call.action));
+        let calls = calls.into_iter().filter(|(_, call)| can_preview(&call.action));
         for (path, call) in calls.take(PREVIEWS_MAX) {
             let Some(timeout) = run.plan.step(&path).map(|step| step.timeout) else { continue };
             let place = CallSite::Reading(format!("{path}: preview"), now);
             let key = CallKey { run: run.id, place: place.clone() };
-            let what = CallPhase::Before;
-            let wanted = ActionCallRequest {
+            let phase = CallPhase::Before;
+            let request = ActionCallRequest {
                 key,
                 call,
-                phase: what,
+                phase,
                 timeout,
                 begin_by: None,
                 stale_at: None,
             };
-            self.draft.effects.push(Effect::Call(Box::new(wanted)));
+            self.draft.effects.push(Effect::Call(Box::new(request)));
             previews.requested.insert(place, previews.results.len());
             previews.results.push((path, None));
         }

@@ -22,41 +22,41 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        until: Time,
+        expires_at: Time,
     ) -> MadeProgress {
         if self.draft.apply_node_attestation(run) {
             return true;
         }
-        if self.is_due_else_schedule(until) {
+        if self.is_due_else_schedule(expires_at) {
             self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, EXPIRY_MESSAGE));
             return true;
         }
-        let from = until.before(RENEWAL_LEAD.min(self.approval_timeout(run) / 2));
+        let renew_at = expires_at.before(RENEWAL_LEAD.min(self.approval_timeout(run) / 2));
         self.draft.cell.is_request_renewable(run, self.draft.now)
-            && self.is_due_else_schedule(from)
-            && self.renew_request(run, at, from).is_some()
+            && self.is_due_else_schedule(renew_at)
+            && self.renew_request(run, at, renew_at).is_some()
     }
 
-    /// Repeats the request with a later expiry, if a probe since `from` shows the state that it was made for.
-    fn renew_request(&mut self, run: &Run, at: &LocatedStep<'_>, from: Time) -> Option<()> {
-        let (_, open) = run.ask.as_ref()?;
-        let probe = self.probe_since(run, from)??;
+    /// Repeats the request with a later expiry, if a probe since `renew_at` shows the state that it was for.
+    fn renew_request(&mut self, run: &Run, at: &LocatedStep<'_>, renew_at: Time) -> Option<()> {
+        let (_, open_request) = run.ask.as_ref()?;
+        let probe = self.probe_since(run, renew_at)??;
         let chosen = Self::chosen_survivor(run);
         let digest = self.approval_digest(run, &probe, chosen.as_ref());
-        if digest != open.digest || !self.draft.incident_handler().is_still_offered(run) {
+        if digest != open_request.digest || !self.draft.incident_handler().is_still_offered(run) {
             return None;
         }
         let reasons = self.needs_operator_approval(run, &probe, chosen.as_ref()).ok()??;
         // An approval accepts the objections that its request shows, so a new one needs a new request.
-        if !reasons.is_empty() && open.reasons.is_empty() {
+        if !reasons.is_empty() && open_request.reasons.is_empty() {
             return None;
         }
-        let mut ask =
-            self.build_approval_request(run, at, &probe, chosen.as_ref(), (digest, &open.show));
-        ask.reasons.clone_from(&open.reasons);
-        ask.objections.clone_from(&open.objections);
-        ask.changes.clone_from(&open.changes);
-        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
+        let mut renewed =
+            self.build_approval_request(run, at, &probe, chosen.as_ref(), (digest, &open_request.show));
+        renewed.reasons.clone_from(&open_request.reasons);
+        renewed.objections.clone_from(&open_request.objections);
+        renewed.changes.clone_from(&open_request.changes);
+        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(renewed) };
         self.record_run_event(run.id, event);
         Some(())
     }
@@ -67,13 +67,13 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
     ) -> MadeProgress {
-        let open =
+        let open_request =
             run.ask.as_ref().filter(|_| run.is_awaiting_approval() && run.past_return.is_none());
-        let is_late = open.is_some_and(|(_, ask)| self.is_due_else_schedule(ask.until));
-        if is_late {
+        let has_expired = open_request.is_some_and(|(_, request)| self.is_due_else_schedule(request.until));
+        if has_expired {
             self.cancel(run.id, EXPIRY_MESSAGE);
         }
-        is_late
+        has_expired
     }
 }
 

@@ -76,14 +76,14 @@ impl RunExecutor<'_> {
             if run.plan.destroys == DestructionLevel::Data { &ApprovalSection::ALL } else { show };
         match self.request_or_check_approval(run, at, show) {
             ApprovalStatus::Given { digest, mut reachable } => {
-                let ask = run.ask.iter().filter(|(step, _)| *step == at.path);
-                reachable.extend(ask.flat_map(|(_, ask)| ask.reachable.iter().cloned()));
+                let request = run.ask.iter().filter(|(step, _)| *step == at.path);
+                reachable.extend(request.flat_map(|(_, request)| request.reachable.iter().cloned()));
                 let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
-                let by_person = run.approval.is_some() && step_made_last_request(run, at);
+                let is_operator_approved = run.approval.is_some() && step_made_last_request(run, at);
                 let output = [
                     ("digest", Value::str(digest)),
                     ("reachable", Value::list(reachable)),
-                    ("by_person", Value::Bool(by_person)),
+                    ("by_person", Value::Bool(is_operator_approved)),
                 ];
                 self.record_unchanged_success(run, at, &Value::map(output));
                 true
@@ -105,9 +105,9 @@ impl RunExecutor<'_> {
         }
         let not_before = self.earliest_approval_probe_time(run, at);
         // An approval applies only to the request that it answered.
-        let answer = run.approval.as_ref().filter(|_| step_made_last_request(run, at));
-        let approved = answer.map(|approval| approval.digest.as_str());
-        let Some(probe) = self.probe_for_approval(run, at, not_before, approved) else {
+        let given_approval = run.approval.as_ref().filter(|_| step_made_last_request(run, at));
+        let approved_digest = given_approval.map(|approval| approval.digest.as_str());
+        let Some(probe) = self.probe_for_approval(run, at, not_before, approved_digest) else {
             return ApprovalStatus::Later;
         };
         let Some(probe) = probe else {
@@ -117,7 +117,7 @@ impl RunExecutor<'_> {
         };
         let chosen = Self::chosen_survivor(run);
         let digest = self.approval_digest(run, &probe, chosen.as_ref());
-        let asked = match answer {
+        let reasons_to_request = match given_approval {
             Some(approval) if approval.digest != digest => {
                 // The cluster's state is no longer the one that was approved. Fail now, before a member is fenced.
                 Err(Failure::new(ErrorKind::RefusedByGuard, STALE_APPROVAL_MESSAGE))
@@ -131,7 +131,7 @@ impl RunExecutor<'_> {
             },
             None => self.needs_operator_approval(run, &probe, chosen.as_ref()),
         };
-        match asked {
+        match reasons_to_request {
             Ok(None) => {
                 return ApprovalStatus::Given {
                     digest,
@@ -159,14 +159,14 @@ impl RunExecutor<'_> {
         PreviewedChanges { changes, failures }: PreviewedChanges,
     ) {
         if let Some((_, failure)) = failures.iter().find(|(step, _)| *step == at.path) {
-            return self.record_failed_attempt(run.id, &at.path, failure.clone(), true);
+            return self.record_failed_attempt(run.id, &at.path, failure.clone(), /* failed_before_start */ true);
         }
         let chosen = Self::chosen_survivor(run);
         let digest = digest_with_changes(self.state_digest(run, probe, chosen.as_ref()), &changes);
-        let mut ask = self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
-        (ask.reasons, ask.changes) = (reasons, changes);
-        ask.objections = self.shown_objections(run, probe, chosen.as_ref());
-        if let Some(summary) = &mut ask.summary {
+        let mut request = self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
+        (request.reasons, request.changes) = (reasons, changes);
+        request.objections = self.shown_objections(run, probe, chosen.as_ref());
+        if let Some(summary) = &mut request.summary {
             summary.warnings.extend(failures.iter().map(|(step, failure)| {
                 format!(
                     "The change of the step {step} cannot be shown: {}",
@@ -174,7 +174,7 @@ impl RunExecutor<'_> {
                 )
             }));
         }
-        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
+        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(request) };
         self.record_run_event(run.id, event);
     }
 
@@ -189,7 +189,7 @@ impl RunExecutor<'_> {
         use ApprovalCause::{Budget, Defragmentation, Denial, Guard, NewerBackup, Power, Stopped};
         let (is_auto, now) = (Mode::from(run.mode) == Mode::Auto, self.draft.now);
         if is_auto || is_cancellable_rebuild(run) {
-            self.recheck_guards(run, probe, chosen, true)?;
+            self.recheck_guards(run, probe, chosen, /* skip_approver_guards */ true)?;
         }
         let cell = &self.draft.cell;
         let risks = [
@@ -198,7 +198,7 @@ impl RunExecutor<'_> {
         ];
         if !is_auto {
             let limits = [
-                (Guard, self.guard_objections(run, false)),
+                (Guard, self.guard_objections(run, /* omit_accepted */ false)),
                 (Budget, cell.budget_warning(run, now)),
             ];
             let mut reasons = ApprovalReason::collect(limits.into_iter().chain(risks));
@@ -207,8 +207,8 @@ impl RunExecutor<'_> {
         }
         let stop = (Stopped, cell.reason_to_ask_after_stop(run.incident, &run.plan, now));
         let budget = (Budget, self.draft.reason_to_ask_for_disruption(run));
-        let decision = self.guard_decision(run, probe, chosen, false);
-        let first = if let Some(reason) = decision.reason {
+        let decision = self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false);
+        let main_reason = if let Some(reason) = decision.reason {
             let response =
                 self.draft.cell.run_response_and_subject(run).map(|(it, _)| it.name.clone());
             self.draft
@@ -222,7 +222,7 @@ impl RunExecutor<'_> {
             (Denial, denial.map(|(by, why)| format!("{by} denied an earlier request: {why}")))
         };
         let reasons =
-            ApprovalReason::collect([first, budget].into_iter().chain(risks).chain([stop]));
+            ApprovalReason::collect([main_reason, budget].into_iter().chain(risks).chain([stop]));
         Ok((!reasons.is_empty()).then_some(reasons))
     }
 
@@ -231,27 +231,27 @@ impl RunExecutor<'_> {
     pub(super) fn denial_in_this_outage(&self, run: &Run) -> Option<&(String, String)> {
         let incident = self.draft.incident(run.incident?)?;
         // Include manual runs that started before the first alert.
-        let last_quorum_at = self.draft.cell.probes.last_known.as_ref().map(|row| row.at);
+        let last_quorum_at = self.draft.cell.probes.last_known.as_ref().map(|last_known| last_known.at);
         let since = last_quorum_at.map_or(incident.opened_at, |at| at.min(incident.opened_at));
         let runs = self.draft.cell.state.runs.values().rev().filter(|other| {
             other.incident.map_or(other.started_at >= since, |id| id == incident.id)
         });
-        let mut same = runs.filter(|other| other.plan.playbook == run.plan.playbook);
-        same.find(|other| other.denied.is_some() || other.approval.is_some())?.denied.as_ref()
+        let mut same_playbook = runs.filter(|other| other.plan.playbook == run.plan.playbook);
+        same_playbook.find(|other| other.denied.is_some() || other.approval.is_some())?.denied.as_ref()
     }
 
     /// Why the guards for the run's subject, such as a node, would block the run now, most important reason first. If
-    /// `is_weighed`, omits the objections that the approver has already accepted.
-    pub(super) fn guard_objections(&self, run: &Run, is_weighed: bool) -> Option<String> {
+    /// `omit_accepted`, omits the objections that the approver has already accepted.
+    pub(super) fn guard_objections(&self, run: &Run, omit_accepted: bool) -> Option<String> {
         let guards = self.draft.cell.subject_of_run(run).guards_during_run(
             &self.draft.cell,
             run,
-            is_weighed,
+            omit_accepted,
         );
-        let held = guards.iter().filter_map(|guard| guard.blocking_decision(self.draft.now));
-        let held =
-            held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
-        text::paragraph(held)
+        let objections = guards.iter().filter_map(|guard| guard.blocking_decision(self.draft.now));
+        let objections =
+            objections.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
+        text::paragraph(objections)
     }
 
     /// The objections to a node's repair that a request shows: all of them, or in `auto` mode the one that stopped it.
@@ -262,26 +262,26 @@ impl RunExecutor<'_> {
         chosen: Option<&SurvivorChoice>,
     ) -> Vec<NodeObjection> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let first = (Mode::from(run.mode) == Mode::Auto)
-            .then(|| self.guard_decision(run, probe, chosen, false));
-        let guards = cell.subject_of_run(run).guards_during_run(cell, run, false);
+        let auto_mode_decision = (Mode::from(run.mode) == Mode::Auto)
+            .then(|| self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false));
+        let guards = cell.subject_of_run(run).guards_during_run(cell, run, /* is_approved */ false);
         let shown =
-            guards.iter().filter(|it| first.is_none() || it.blocking_decision(now) == first);
+            guards.iter().filter(|it| auto_mode_decision.is_none() || it.blocking_decision(now) == auto_mode_decision);
         shown.filter_map(|guard| Some(guard.node_objection()?.0.clone())).collect()
     }
 
     /// The earliest time at which a probe may have started to be used for this approval. A request needs a probe from
     /// after the run's last step. Accepting an approval needs one from after the approval was given.
     fn earliest_approval_probe_time(&self, run: &Run, at: &LocatedStep<'_>) -> Time {
-        let answered = run.approval.as_ref().map(|approval| approval.at);
-        let before = run.steps.values().map(|row| row.at).max().unwrap_or(run.started_at);
-        let due = answered.filter(|_| step_made_last_request(run, at));
-        due.unwrap_or(before).max(self.work.readings_valid_from)
+        let approved_at = run.approval.as_ref().map(|approval| approval.at);
+        let last_step_at = run.steps.values().map(|step_run| step_run.at).max().unwrap_or(run.started_at);
+        let own_approval_at = approved_at.filter(|_| step_made_last_request(run, at));
+        own_approval_at.unwrap_or(last_step_at).max(self.work.readings_valid_from)
     }
 
     fn approval_timeout(&self, run: &Run) -> Duration {
-        let answered = self.draft.cell.run_response_and_subject(run);
-        answered.map_or(APPROVAL_TIMEOUT, |(response, _)| response.approval.timeout)
+        let response_and_subject = self.draft.cell.run_response_and_subject(run);
+        response_and_subject.map_or(APPROVAL_TIMEOUT, |(response, _)| response.approval.timeout)
     }
 
     /// Validates the approval just before the point of no return. The state that was approved must be unchanged, as
@@ -295,26 +295,26 @@ impl RunExecutor<'_> {
         let probe = probe.ok_or_else(|| refused("The cluster could not be probed.".into()))?;
         let chosen = Self::chosen_survivor(run);
         let digest = self.approval_digest(run, probe, chosen.as_ref());
-        let upper = self.estimate_loss(chosen.as_ref()).and_then(|loss| loss.upper.max_revisions());
+        let loss_upper_bound = self.estimate_loss(chosen.as_ref()).and_then(|loss| loss.upper.max_revisions());
         match (run.effective_approval(), Mode::from(run.mode)) {
             (Some(approval), _) => {
                 if approval.digest != digest {
                     return Err(refused(STALE_APPROVAL_MESSAGE.into()));
                 }
                 // Without `max_loss`, the operator has accepted an unknown upper bound.
-                if let Some(most) = approval.max_loss
-                    && upper.is_none_or(|upper| upper > most)
+                if let Some(max_loss) = approval.max_loss
+                    && loss_upper_bound.is_none_or(|bound| bound > max_loss)
                 {
-                    let upper = upper
-                        .map_or("An unknown number of revisions".to_owned(), |upper| {
-                            format!("Up to {}", text::count(upper, "revision"))
+                    let loss_upper_bound = loss_upper_bound
+                        .map_or("An unknown number of revisions".to_owned(), |bound| {
+                            format!("Up to {}", text::count(bound, "revision"))
                         });
                     return Err(refused(format!(
-                        "{upper} could be lost, but the approval allows at most {most}."
+                        "{loss_upper_bound} could be lost, but the approval allows at most {max_loss}."
                     )));
                 }
                 self.refuse_undisclosed_retained_data(run, probe)?;
-                self.recheck_guards(run, probe, chosen.as_ref(), true)
+                self.recheck_guards(run, probe, chosen.as_ref(), /* skip_approver_guards */ true)
             }
             (None, Mode::Auto) => {
                 if run.last_approval_digest().is_some_and(|before| before != digest) {
@@ -322,7 +322,7 @@ impl RunExecutor<'_> {
                         "The survivor or the members have changed since the guards passed.".into(),
                     ));
                 }
-                self.recheck_guards(run, probe, chosen.as_ref(), false)
+                self.recheck_guards(run, probe, chosen.as_ref(), /* skip_approver_guards */ false)
             }
             (None, Mode::Observe | Mode::Propose) => {
                 Err(refused("The run has not been approved.".into()))
@@ -337,28 +337,28 @@ impl RunExecutor<'_> {
         run: &Run,
         probe: &Observation,
     ) -> Result<(), Failure> {
-        let asked = run.ask.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
-        let Some((_, ask)) = asked else { return Ok(()) };
-        let mut aside = self.draft.cell.unrestored_data(probe).into_iter();
-        let Some(left) = aside.find(|left| !ask.quarantined_members.contains(left.member)) else {
+        let rebuild_request = run.ask.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
+        let Some((_, request)) = rebuild_request else { return Ok(()) };
+        let mut unrestored = self.draft.cell.unrestored_data(probe).into_iter();
+        let Some(data) = unrestored.find(|data| !request.quarantined_members.contains(data.member)) else {
             return Ok(());
         };
         let text = format!(
-            "{left}. The approval request did not mention this, so the next attempt requests approval again."
+            "{data}. The approval request did not mention this, so the next attempt requests approval again."
         );
         Err(Failure::new(ErrorKind::RefusedByGuard, text))
     }
 
-    /// Evaluates the guards again with the current loss estimate. If `approved`, skips those that an operator decides:
-    /// the loss budget, unacknowledged losses and the daily limit.
+    /// Evaluates the guards again with the current loss estimate. If `skip_approver_guards`, skips those that are left
+    /// to the operator who approves: the loss budget, unacknowledged losses and the daily limit.
     pub(super) fn recheck_guards(
         &self,
         run: &Run,
         probe: &Observation,
         chosen: Option<&SurvivorChoice>,
-        approved: bool,
+        skip_approver_guards: bool,
     ) -> Result<(), Failure> {
-        let decision = self.guard_decision(run, probe, chosen, approved);
+        let decision = self.guard_decision(run, probe, chosen, skip_approver_guards);
         match decision.reason {
             None => Ok(()),
             Some(reason) => {
@@ -373,7 +373,7 @@ impl RunExecutor<'_> {
         run: &Run,
         probe: &Observation,
         chosen: Option<&SurvivorChoice>,
-        approved: bool,
+        skip_approver_guards: bool,
     ) -> Decision {
         let run_subject = self.draft.cell.subject_of_run(run);
         let guard_inputs = GuardInputs {
@@ -381,12 +381,12 @@ impl RunExecutor<'_> {
             destroyed: run.plan.destroyed.clone(),
             harm: self.draft.cell.harm_of(run.plan.destroys, &run.plan.steps),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
-            by_person: approved,
+            by_person: skip_approver_guards,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
             despite_pause: run.plan.ordered.as_ref().and_then(|request| request.pause.clone()),
             despite_maintenance: run.plan.overridden_maintenance_end(),
             only_reads: false, // A read-only playbook never requests approval.
-            of_domain: run_subject.guards_during_run(&self.draft.cell, run, approved),
+            of_domain: run_subject.guards_during_run(&self.draft.cell, run, skip_approver_guards),
         };
         guards::active_run_decision(
             &self.draft.cell,
@@ -399,23 +399,23 @@ impl RunExecutor<'_> {
 
     /// The current loss estimate for a rebuild from the chosen survivor.
     pub(super) fn estimate_loss(&self, chosen: Option<&SurvivorChoice>) -> Option<Loss> {
-        let SurvivorChoice { data: kept, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
+        let SurvivorChoice { data: surviving_data, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
         let cell = &self.draft.cell;
         let mut loss = if *may_be_foreign {
-            Loss::with_unknown_bounds(kept)
+            Loss::with_unknown_bounds(surviving_data)
         } else {
-            let mut known = cell.verdict_context();
-            known.writes.backup = newer_backup.as_ref().map(|it| it.revision);
-            known.expected_loss(kept)?
+            let mut context = cell.verdict_context();
+            context.writes.backup = newer_backup.as_ref().map(|it| it.revision);
+            context.expected_loss(surviving_data)?
         };
         loss.newer_backup.clone_from(newer_backup);
         // Data that an earlier run moved aside may hold any number of writes, so the loss has no upper bound. Once this
         // run has fenced the member, probes no longer show that data, so also use the locations recorded in the
         // approval request.
-        let requested =
+        let loss_in_request =
             cell.state.runs.get(&self.run).and_then(|run| run.ask.as_ref()?.1.loss.as_ref());
         loss.locations = cell.unrestored_data_locations();
-        loss.locations.extend(requested.into_iter().flat_map(|loss| loss.locations.clone()));
+        loss.locations.extend(loss_in_request.into_iter().flat_map(|loss| loss.locations.clone()));
         if !loss.locations.is_empty() {
             loss.upper = LossUpperBound::Unknown(UnboundedReason::UnreadData);
         }
@@ -457,8 +457,8 @@ impl RunExecutor<'_> {
                 .or_else(|| self.draft.cell.probes.last_known.as_ref()?.versions.get(name).cloned())
         };
         let members = probe.evidence.members.iter();
-        let versions = members.filter_map(|(name, row)| Some((name.clone(), version(name, row)?)));
-        let nothing = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
+        let versions = members.filter_map(|(name, readings)| Some((name.clone(), version(name, readings)?)));
+        let unknown_epoch = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
         digest::approval_digest(
             &probe.judgement,
             self.draft
@@ -466,7 +466,7 @@ impl RunExecutor<'_> {
                 .probes
                 .last_known
                 .as_ref()
-                .map_or(nothing, |last_known| last_known.epoch),
+                .map_or(unknown_epoch, |last_known| last_known.epoch),
             chosen.map(|chosen| Survivor { id: chosen.id, revision: chosen.data.revision }),
             Mode::from(run.mode),
             &versions.collect(),
@@ -487,14 +487,14 @@ pub(super) enum ApprovalStatus {
 
 /// Whether the executor must check for approval before this action, although the playbook has no `approve` step there.
 /// It must if the action changes the cluster, the run needs approval, and no `approve` step has passed or is certain to
-/// follow. `is_in_doubt` says that it needs approval in any mode.
+/// follow. `needs_approval_in_any_mode` is set after a denial, or if members may have been stopped on purpose.
 pub(super) fn needs_approval_before(
     run: &Run,
     at: &LocatedStep<'_>,
     call: &ActionCall,
-    is_in_doubt: bool,
+    needs_approval_in_any_mode: bool,
 ) -> bool {
-    let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
+    let has_started = run.steps.get(&at.path).is_some_and(|step_run| step_run.started);
     if !call.traits.changes.affects_cluster() || run.past_return.is_some() || has_started {
         return false;
     }
@@ -505,17 +505,17 @@ pub(super) fn needs_approval_before(
         return false;
     }
     Mode::from(run.mode) != Mode::Auto
-        || is_in_doubt
+        || needs_approval_in_any_mode
         || (run.plan.destroys == DestructionLevel::Data
             && !run.has_changed(ChangeScope::affects_cluster))
 }
 
 /// Whether an `approve` step is certain to follow this step, in its scope or an enclosing one.
 pub(super) fn has_later_approve_step(run: &Run, path: &Path) -> bool {
-    let Some(own) = run.plan.step(path) else { return false };
+    let Some(current) = run.plan.step(path) else { return false };
     let scope = path.scope();
-    let beside = run.plan.step(&scope).and_then(nested_steps).unwrap_or(&run.plan.steps);
-    let mut later = beside.iter().skip_while(|step| step.name != own.name).skip(1);
+    let siblings = run.plan.step(&scope).and_then(nested_steps).unwrap_or(&run.plan.steps);
+    let mut later = siblings.iter().skip_while(|step| step.name != current.name).skip(1);
     later.any(always_reaches_approve) || has_later_approve_step(run, &scope)
 }
 
@@ -540,14 +540,14 @@ fn always_reaches_approve(step: &Step) -> bool {
 
 /// The members whose hosts answer.
 fn members_on_reachable_hosts(probe: &Observation) -> BTreeSet<MemberName> {
-    let answers = |host| probe.evidence.hosts.get(host).is_some_and(|host| host.reachable);
-    let members = probe.evidence.members.iter().filter(|(_, one)| answers(&one.host));
+    let is_reachable = |host| probe.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+    let members = probe.evidence.members.iter().filter(|(_, one)| is_reachable(&one.host));
     members.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether the approval request showed the operator an objection to the run.
 fn request_showed_objection(run: &Run) -> bool {
-    run.ask.as_ref().is_some_and(|(_, ask)| !ask.reasons.is_empty())
+    run.ask.as_ref().is_some_and(|(_, request)| !request.reasons.is_empty())
 }
 
 /// Whether this step made the last approval request.

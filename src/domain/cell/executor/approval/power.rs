@@ -23,14 +23,14 @@ impl Cell {
         }
         let mut hosts: Vec<_> = run.plan.locked_hosts().collect();
         if hosts.is_empty() {
-            hosts.extend(self.unreachable_member_hosts().filter(|host| !self.is_spared(host, now)));
+            hosts.extend(self.unreachable_member_hosts().filter(|host| !self.is_exempt_from_power_off(host, now)));
         }
         hosts.retain(|host| self.machines().power_of(host.as_str()).is_some());
         hosts
     }
 
     /// Whether no etcd repair switches this host off: it is off already or its member serves, and no member on it is lost.
-    fn is_spared(&self, host: &HostName, now: Time) -> bool {
+    fn is_exempt_from_power_off(&self, host: &HostName, now: Time) -> bool {
         let members = || {
             let all =
                 self.last_observation().into_iter().flat_map(|it| it.judgement.members.values());
@@ -77,8 +77,8 @@ impl Cell {
     fn may_hold_quorum(&self, host: &HostName) -> bool {
         self.last_observation().is_some_and(|probe| {
             let (machines, etcd) = (self.machines(), &probe.judgement);
-            let here = machines.voters_at(machines.place_of(host.as_str()), etcd).names;
-            let mut voters = here.into_iter().filter_map(|name| etcd.members.get(name));
+            let voters_on_host = machines.voters_at(machines.place_of(host.as_str()), etcd).names;
+            let mut voters = voters_on_host.into_iter().filter_map(|name| etcd.members.get(name));
             !etcd.has_quorum() && voters.any(|it| it.permanence.is_none())
         })
     }

@@ -42,7 +42,7 @@ impl RunExecutor<'_> {
             versions::older_joiners_warning(tools, &chosen.member, probe.judgement.voters.iter())
         }));
         let cell = &self.draft.cell;
-        let (mut summary, mut of_etcd) = (ApprovalSummary::default(), Vec::new());
+        let (mut summary, mut etcd_lines) = (ApprovalSummary::default(), Vec::new());
         if !cell.is_unrelated_to_etcd(run) {
             warnings.extend(attestations::describe_attestations(
                 cell,
@@ -57,7 +57,7 @@ impl RunExecutor<'_> {
                 run.plan.destroys,
                 chosen.map(|one| &one.member),
             );
-            of_etcd = evidence_lines(&probe.judgement);
+            etcd_lines = evidence_lines(&probe.judgement);
         }
         let run_subject = cell.subject_of_run(run);
         warnings.extend(cell.alert_origin_warning(&run_subject.subject));
@@ -68,11 +68,11 @@ impl RunExecutor<'_> {
         } else {
             Vec::new()
         };
-        let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
+        let evidence = [subject.as_slice(), &alerts, &queries, &etcd_lines, &warnings].concat();
         let survivor_revision = chosen.map(|chosen| chosen.data.revision);
         let summary =
             ApprovalSummary { subject, survivor_revision, warnings, alerts, queries, ..summary };
-        let ask = ApprovalRequest {
+        let request = ApprovalRequest {
             digest,
             reasons: Vec::new(),
             objections: Vec::new(),
@@ -87,18 +87,18 @@ impl RunExecutor<'_> {
                 .cell
                 .unrestored_data(probe)
                 .iter()
-                .map(|left| left.member.into())
+                .map(|data| data.member.into())
                 .collect(),
             listing: predict_remaining(run, &at.path, cell, probe, self.draft.now).listing,
             changes: Vec::new(),
             until: self.draft.now.after(self.approval_timeout(run)),
         };
-        ask.retain_sections(show)
+        request.retain_sections(show)
     }
 }
 
-/// Warns if the incident's previous run was cancelled after it had proposed a change. Someone may have fixed the object
-/// since, and this run would start from their fix.
+/// Warns if the incident's previous run was approved to change Kubernetes objects, and was then cancelled. Someone may
+/// have fixed those objects since, and this run would start from their fix.
 fn cancellation_warning(cell: &Cell, run: &Run) -> Option<String> {
     let runs = &cell.state.incidents.get(&run.incident?)?.runs;
     let (previous, ..) = runs.iter().rfind(|(id, ..)| *id != run.id)?;

@@ -68,13 +68,13 @@ fn alternative_to_rebuild(judgement: &Judgement) -> Option<String> {
         judgement.members.get(*name).is_some_and(|member| member.alive == Some(true))
     };
     let (alive, dead): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(is_alive);
-    let lacking = (judgement.voters.len() / 2 + 1).checked_sub(alive.len());
-    let lacking = lacking.filter(|lacking| *lacking > 0 && !dead.is_empty())?;
+    let missing_for_quorum = (judgement.voters.len() / 2 + 1).checked_sub(alive.len());
+    let missing_for_quorum = missing_for_quorum.filter(|count| *count > 0 && !dead.is_empty())?;
     let names: Vec<&str> = dead.into_iter().map(MemberName::as_str).collect();
-    let which = match lacking {
+    let which = match missing_for_quorum {
         1 => names.join(" or "),
-        _ if lacking == names.len() => text::list(names),
-        _ => format!("{lacking} of {}", text::list(names)),
+        _ if missing_for_quorum == names.len() => text::list(names),
+        _ => format!("{missing_for_quorum} of {}", text::list(names)),
     };
     Some(format!(
         "If {which} can be brought back with the data intact, do that and deny this request. Quorum then returns \

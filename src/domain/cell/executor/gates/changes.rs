@@ -1,4 +1,4 @@
-//! Keeps a step from overwriting someone else's edit of an object, and from deleting what no approver has seen.
+//! Keeps a step from overwriting someone else's edit of a Kubernetes object, or deleting what no approver has seen.
 
 use std::sync::Arc;
 
@@ -21,17 +21,17 @@ impl StepGates<'_, '_> {
     ) -> Result<Value, GateBlocked> {
         let Self { run, at, .. } = self;
         // A retry has the state of the first attempt, which has passed.
-        let is_first = run.steps.get(&at.path).is_none_or(|row| !row.started);
-        let Some(mut change) = is_first.then(|| ObjectChange::in_state(before)).flatten() else {
+        let is_first_attempt = run.steps.get(&at.path).is_none_or(|step_run| !step_run.started);
+        let Some(mut change) = is_first_attempt.then(|| ObjectChange::in_state(before)).flatten() else {
             return Ok(before.clone());
         };
-        let request = run.ask.as_ref().filter(|_| run.approval.is_some());
-        let shown = run.approved_change(&at.path);
+        let approved_request = run.ask.as_ref().filter(|_| run.approval.is_some());
+        let approved_change = run.approved_change(&at.path);
         if change.deletes.is_none() {
-            let shown = shown.filter(|_| run.last_own_change(&change.uid).is_none());
+            let approved_change = approved_change.filter(|_| run.last_own_change(&change.uid).is_none());
             let edit = run
                 .find_edit_since_read(&change)
-                .or_else(|| change.find_edit_since_request(shown?));
+                .or_else(|| change.find_edit_since_request(approved_change?));
             return match edit {
                 Some(edit) => {
                     Err(self.stop_for_conflict(&format!("{edit}. It was left as it is.")))
@@ -40,18 +40,18 @@ impl StepGates<'_, '_> {
             };
         }
         let has_objects = change.deletes.as_ref().is_some_and(|all| !all.is_empty());
-        if has_objects && self.asks_after_listing() {
+        if has_objects && self.defers_approval_until_listed() {
             self.check_approval().inspect_err(|blocked| {
                 if *blocked == GateBlocked::Changed {
                     self.drop_prepared_call();
                 }
             })?;
         }
-        let Some((asking, _)) = request else { return Ok(before.clone()) };
-        if shown.is_none() && *asking != at.path && has_objects {
+        let Some((requesting_step, _)) = approved_request else { return Ok(before.clone()) };
+        if approved_change.is_none() && *requesting_step != at.path && has_objects {
             return self.request_approval_of_deletion().map(|()| before.clone());
         }
-        change.limit_deletions_to(shown);
+        change.limit_deletions_to(approved_change);
         let (field, limited) = change.to_entry();
         let mut fields = before.as_map().cloned().unwrap_or_default();
         fields.insert(field.into(), limited);
@@ -60,14 +60,14 @@ impl StepGates<'_, '_> {
 
     /// Whether the step is a deletion that needs no approval if it selects nothing. Its start must then commit the run
     /// to nothing else: no cleanup, and no point of no return.
-    pub(super) fn asks_after_listing(&self) -> bool {
+    pub(super) fn defers_approval_until_listed(&self) -> bool {
         let (run, step) = (self.run, self.at.step);
         let spec = self.executor.draft.cell.setup.catalogue.get(self.action.action.as_str());
         let is_deletion =
             spec.is_some_and(|it| it.describes_change && it.output.field(DELETED_FIELD).is_some());
-        let has_asked = run.ask.as_ref().is_some_and(|(asking, _)| *asking == self.at.path);
+        let has_requested_approval = run.ask.as_ref().is_some_and(|(requesting_step, _)| *requesting_step == self.at.path);
         let has_cleanup = !step.undo.is_empty() || !step.finally.is_empty();
-        is_deletion && !has_asked && !has_cleanup && !step.irreversible
+        is_deletion && !has_requested_approval && !has_cleanup && !step.irreversible
     }
 
     /// Asks again for a deletion whose objects were not known when the run was approved.

@@ -19,13 +19,13 @@ impl StepGates<'_, '_> {
     pub(super) fn check_alert_confirmed(&mut self) -> Result<(), GateBlocked> {
         let Self { run, action, .. } = *self;
         let (cell, now) = (&self.executor.draft.cell, self.executor.draft.now);
-        let is_open = run
+        let is_incident_open = run
             .incident
             .and_then(|id| cell.state.incidents.get(&id))
             .is_some_and(|one| one.closed.is_none());
         let run_subject = cell.subject_of_run(run);
         let Some(response) =
-            run_subject.response.filter(|one| is_open && one.about.uses_custom_evidence())
+            run_subject.response.filter(|one| is_incident_open && one.about.uses_custom_evidence())
         else {
             return Ok(());
         };

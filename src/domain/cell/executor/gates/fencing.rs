@@ -27,27 +27,27 @@ impl StepGates<'_, '_> {
     /// already started fails unless its `when` still holds.
     pub(super) fn check_fence(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
-        let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
-        let is_asked = action.traits.fences || (action.traits.releases && was_begun);
-        if !is_asked || !(was_begun || self.executor.work.was_interrupted) {
+        let was_started = run.steps.get(&at.path).is_some_and(|step_run| step_run.started);
+        let needs_recheck = action.traits.fences || (action.traits.releases && was_started);
+        if !needs_recheck || !(was_started || self.executor.work.was_interrupted) {
             return Ok(());
         }
-        let fresh = self.executor.freshness_cutoff();
+        let not_before = self.executor.freshness_cutoff();
         // Check whether a majority has returned. A routine probe would notice too, but perhaps only after this fence.
-        let mut is_seen = true;
+        let mut has_probe_if_needed = true;
         if action.traits.fences && is_cancellable_rebuild(run) {
-            let probe = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)?;
-            is_seen = probe.is_some();
+            let probe = self.executor.probe_since(run, not_before).ok_or(GateBlocked::Waiting)?;
+            has_probe_if_needed = probe.is_some();
             if probe.is_some_and(|probe| {
                 self.executor.cancel_if_majority_or_other_cluster_runs(run.id, &probe)
             }) {
                 return Err(GateBlocked::Changed);
             }
         }
-        if let Some(when) = at.step.when.as_ref().filter(|_| was_begun) {
+        if let Some(when) = at.step.when.as_ref().filter(|_| was_started) {
             let why = match self
                 .executor
-                .evaluate_condition(run, Some(at), when, fresh, &[])
+                .evaluate_condition(run, Some(at), when, not_before, &[])
                 .ok_or(GateBlocked::Waiting)?
             {
                 Ok(true) => None,
@@ -70,7 +70,7 @@ impl StepGates<'_, '_> {
                 return Err(GateBlocked::Changed);
             }
         }
-        self.executor.work.was_interrupted &= !(is_seen && action.traits.fences);
+        self.executor.work.was_interrupted &= !(has_probe_if_needed && action.traits.fences);
         Ok(())
     }
 
@@ -115,8 +115,8 @@ impl StepGates<'_, '_> {
         if !at.step.irreversible || !is_cancellable_rebuild(run) {
             return Ok(());
         }
-        let fresh = self.executor.freshness_cutoff();
-        let Some(probe) = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)? else {
+        let not_before = self.executor.freshness_cutoff();
+        let Some(probe) = self.executor.probe_since(run, not_before).ok_or(GateBlocked::Waiting)? else {
             return Ok(());
         };
         let Some(why) = self.executor.unresponsive_fenced_host_message(run, &probe) else {
@@ -137,29 +137,29 @@ impl RunExecutor<'_> {
         call: &Call,
     ) -> Result<Option<(MemberName, Box<MemberEvidence>)>, GateBlocked> {
         let member = call.text("member").map(MemberName::from);
-        let need = ProbePurpose::Readings(at.path.clone());
-        let is_open = |member: &MemberName| {
+        let purpose = ProbePurpose::Readings(at.path.clone());
+        let needs_readings = |member: &MemberName| {
             !run.quiesced.contains_key(member)
-                || self.work.missed.contains_key(&need)
+                || self.work.conclusive_probe_waits.contains_key(&purpose)
                 || self.can_skip_stopping_member(run, at, member)
         };
-        let Some(member) = member.filter(is_open) else {
+        let Some(member) = member.filter(needs_readings) else {
             return Ok(None);
         };
-        let shows = |probe: &Observation| {
+        let is_conclusive = |probe: &Observation| {
             // A reading of the data directory that is untrusted, for example because it shows another member's data,
             // still counts as conclusive here. The playbook reports that problem.
             let cause = probe.evidence.members.get(&member).and_then(|one| one.data.cause());
             cause == Some(UnknownReadingCause::Unearned)
                 || !probe.judgement.members.get(&member).is_some_and(is_inconclusive)
         };
-        let is_good = |executor: &Self, probe: &Observation| {
-            shows(probe)
+        let ends_retries = |executor: &Self, probe: &Observation| {
+            is_conclusive(probe)
                 && (probe.judgement.is_majority_alive()
                     || executor.predict_no_return_refusal(run, at, &member, probe).is_none())
         };
         let probe = self
-            .probe_until(run, &need, self.freshness_cutoff(), is_good)
+            .probe_until(run, &purpose, self.freshness_cutoff(), ends_retries)
             .ok_or(GateBlocked::Waiting)?;
         if let Some(probe) = &probe
             && let Some(failure) = self.predict_no_return_refusal(run, at, &member, probe)
@@ -170,24 +170,24 @@ impl RunExecutor<'_> {
             }
             return Err(GateBlocked::Changed);
         }
-        let will_do = |probe: &Observation| {
-            let is_same = |digest| self.matches_approval_digest(run, probe, digest);
-            shows(probe)
-                || (!probe.judgement.is_unknown() && run.last_approval_digest().is_none_or(is_same))
+        let is_sufficient = |probe: &Observation| {
+            let matches_digest = |digest| self.matches_approval_digest(run, probe, digest);
+            is_conclusive(probe)
+                || (!probe.judgement.is_unknown() && run.last_approval_digest().is_none_or(matches_digest))
         };
-        if is_cancellable_rebuild(run) && !probe.as_deref().is_some_and(will_do) {
-            let seen =
+        if is_cancellable_rebuild(run) && !probe.as_deref().is_some_and(is_sufficient) {
+            let reason =
                 probe.as_ref().map_or("no probe result arrived", |probe| &probe.judgement.reason);
             let why = format!(
-                "{member} was not taken down, because quorate could not observe it: {seen}. Check that its host or \
+                "{member} was not taken down, because quorate could not observe it: {reason}. Check that its host or \
                  API server answers. Run `quorate clusters {}` to see every reading.",
                 self.draft.cell.name()
             );
             self.cancel(run.id, &why);
             return Err(GateBlocked::Changed);
         }
-        let missed = self.work.missed.get_mut(&need);
-        if missed.and_then(|missed| missed.next.take()).is_some() {
+        let wait = self.work.conclusive_probe_waits.get_mut(&purpose);
+        if wait.and_then(|wait| wait.next.take()).is_some() {
             // The step had to wait for a conclusive probe, so the gates that it passed earlier are stale. Repeat them.
             self.resume_after_interruption();
             return Err(GateBlocked::Changed);
@@ -206,9 +206,9 @@ impl RunExecutor<'_> {
         probe: &Observation,
     ) -> Option<Failure> {
         let is_alive = probe.judgement.members.get(member)?.alive == Some(true);
-        let is_decided =
+        let has_passed_last_approve_step =
             run.last_approval_digest().is_some() && !has_later_approve_step(run, &at.path);
-        if !(is_cancellable_rebuild(run) && is_alive && is_decided) {
+        if !(is_cancellable_rebuild(run) && is_alive && has_passed_last_approve_step) {
             return None;
         }
         match self.unresponsive_fenced_host_message(run, probe) {
@@ -239,12 +239,12 @@ impl RunExecutor<'_> {
         run: &Run,
         probe: &Observation,
     ) -> Option<String> {
-        let is_unseen = |member: &&Member| {
+        let is_host_unreachable = |member: &&Member| {
             probe.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
         };
         let fenced = run.quiesced.keys().map(MemberName::as_str);
         let mut fenced = fenced.filter_map(|name| self.draft.cell.inventory().member(name));
-        let Member { name, host, .. } = fenced.find(is_unseen)?;
+        let Member { name, host, .. } = fenced.find(is_host_unreachable)?;
         Some(format!(
             "{host} stopped answering after {name} was fenced there, and someone may have built a cluster on it. \
              Bring the host back or restore quorate's access (see `quorate doctor`). If it stays unreachable, this \

@@ -13,15 +13,15 @@ impl StepGates<'_, '_> {
     /// `undo` or `finally` disrupts, or if it is the point of no return.
     pub(super) fn needs_approval_to_disrupt(&mut self) -> Result<bool, GateBlocked> {
         let Self { run, at, action, .. } = *self;
-        let may_ask = action.traits.changes.affects_cluster()
+        let can_request_approval = action.traits.changes.affects_cluster()
             && run.approval.is_none()
             && run.past_return.is_none()
-            && run.steps.get(&at.path).is_none_or(|row| !row.started);
+            && run.steps.get(&at.path).is_none_or(|step_run| !step_run.started);
         let mut calls =
             at.step.undo.iter().chain(&at.step.finally).map(|entry| &entry.call).chain([action]);
         let leads_to_disruption =
             at.step.irreversible || calls.any(|call| self.executor.draft.cell.is_disruptive(call));
-        if !may_ask || !leads_to_disruption || run.plan.scope.disrupts.is_empty() {
+        if !can_request_approval || !leads_to_disruption || run.plan.scope.disrupts.is_empty() {
             return Ok(false);
         }
         // The limits depend on the number of nodes, which is unknown just after a restart.

@@ -67,18 +67,17 @@ impl StepGates<'_, '_> {
         self.recheck_expectations()?;
         self.check_fenced_hosts()?;
         self.check_no_second_cluster()?;
-        if !self.asks_after_listing() {
+        if !self.defers_approval_until_listed() {
             self.check_approval()?;
         }
         self.check_fence()
     }
 
-    /// The gates just before the step is journalled as started. `since` is when the state of the step's target was
-    /// read.
+    /// The gates just before the step is journalled as started.
     pub(super) fn check_before_start(
         mut self,
         call: &Call,
-        since: Time,
+        target_read_at: Time,
     ) -> Result<StepClearance, GateBlocked> {
         // Reading the target may have taken long.
         self.check_run_still_allowed().inspect_err(|_| self.drop_prepared_call())?;
@@ -86,7 +85,7 @@ impl StepGates<'_, '_> {
         self.refuse_fence_on_weak_evidence(call)?;
         let stale_at = self.check_probe_freshness()?;
         let wal = self.check_safety(call)?;
-        let begin_by = self.check_final_probe(since)?;
+        let begin_by = self.check_final_probe(target_read_at)?;
         self.recheck_disruption_budget()?;
         let Self { executor, run, at, action } = self;
         let quiesced = if action.traits.quiesces {
@@ -111,24 +110,24 @@ impl StepGates<'_, '_> {
         {
             return Ok(());
         }
-        let is_to_ask = run.plan.destroys != DestructionLevel::Nothing
+        let has_left_auto_mode = run.plan.destroys != DestructionLevel::Nothing
             && run.incident.is_some()
             && run.effective_approval().is_none()
             && Mode::from(run.mode) == Mode::Auto
             && self.executor.draft.cell.decide_run_mode(run).mode != Mode::Auto;
-        let asks = || {
-            is_to_ask.then(|| {
+        let mode_change_reason = || {
+            has_left_auto_mode.then(|| {
                 "the mode changed to `propose`, so the next run needs an approval".to_owned()
             })
         };
-        let begins = action.traits.changes.affects_cluster()
+        let is_first_change = action.traits.changes.affects_cluster()
             && !run.has_changed(ChangeScope::affects_cluster);
-        let halted = || {
+        let reason_not_to_begin = || {
             let draft = &self.executor.draft;
-            let late = || draft.cell.missed_window_reason(run, draft.now);
-            self.executor.why_paused_or_observing(run).or_else(late).filter(|_| begins)
+            let missed_window = || draft.cell.missed_window_reason(run, draft.now);
+            self.executor.why_paused_or_observing(run).or_else(missed_window).filter(|_| is_first_change)
         };
-        let Some(why) = self.executor.why_run_is_unwanted(run).or_else(asks).or_else(halted) else {
+        let Some(why) = self.executor.why_run_is_unwanted(run).or_else(mode_change_reason).or_else(reason_not_to_begin) else {
             return Ok(());
         };
         self.executor.cancel(run.id, &why);
@@ -140,9 +139,9 @@ impl StepGates<'_, '_> {
     fn check_approval(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
         let draft = &self.executor.draft;
-        let is_in_doubt = self.executor.denial_in_this_outage(run).is_some()
+        let needs_approval_in_any_mode = self.executor.denial_in_this_outage(run).is_some()
             || draft.cell.reason_to_ask_after_stop(run.incident, &run.plan, draft.now).is_some();
-        if !needs_approval_before(run, at, action, is_in_doubt)
+        if !needs_approval_before(run, at, action, needs_approval_in_any_mode)
             && !self.needs_approval_to_disrupt()?
         {
             return Ok(());

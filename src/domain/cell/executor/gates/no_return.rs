@@ -31,10 +31,10 @@ impl StepGates<'_, '_> {
     /// first attempt.
     pub(super) fn check_no_second_cluster(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, .. } = *self;
-        let is_again = run.past_return.as_ref() == Some(&at.path) && run.built.is_some();
-        let row = run.steps.get(&at.path).filter(|_| is_again);
-        let Some((since, own)) =
-            row.and_then(|row| Some((row.started_at, RunExecutor::chosen_survivor(run)?.member)))
+        let is_retry_of_rebuilt_start = run.past_return.as_ref() == Some(&at.path) && run.built.is_some();
+        let step_run = run.steps.get(&at.path).filter(|_| is_retry_of_rebuilt_start);
+        let Some((first_attempt_at, survivor)) =
+            step_run.and_then(|step_run| Some((step_run.started_at, RunExecutor::chosen_survivor(run)?.member)))
         else {
             return Ok(());
         };
@@ -45,17 +45,17 @@ impl StepGates<'_, '_> {
         {
             None => Some("the cluster could not be probed".to_owned()),
             Some(probe) => {
-                let mut others = probe.evidence.members.keys().filter(|name| **name != own);
+                let mut others = probe.evidence.members.keys().filter(|name| **name != survivor);
                 others.find_map(|other| {
-                    self.executor.rival_cluster_evidence(run, &probe, other, since)
+                    self.executor.rival_cluster_evidence(run, &probe, other, first_attempt_at)
                 })
             }
         };
         let Some(why) = why else { return Ok(()) };
         let why = format!(
             "{why}. Someone may have built another cluster, so quorate does not start a second one. To keep that \
-             cluster, abandon this run and keep {own} from starting, including at boot, unless {own} is a member of \
-             it. Otherwise stop that cluster, move its data aside and resume this run."
+             cluster, abandon this run and keep {survivor} from starting, including at boot, unless {survivor} is a \
+             member of it. Otherwise stop that cluster, move its data aside and resume this run."
         );
         self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
         Err(GateBlocked::Changed)
@@ -90,11 +90,11 @@ impl RunExecutor<'_> {
             return Some(format!("{name} has data again since it was fenced"));
         }
         let attestation = self.draft.cell.state.attested.get(name);
-        let is_given_up = attestation.is_some_and(|attestation| {
+        let is_attested_lost = attestation.is_some_and(|attestation| {
             attestation.is_valid_at(self.draft.now) && attestation.at > since
         });
         let host = &readings.host;
-        (!probe.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
+        (!probe.evidence.hosts.get(host)?.reachable && !is_attested_lost).then(|| {
             format!(
                 "{host} has been unreachable since {name} was fenced there. Bring the host back, or power it off and \
                  run `quorate attest {} {name} --gone --despite-data --reason '…'`",

@@ -45,49 +45,49 @@ impl StepGates<'_, '_> {
     /// happens only when the run is about to make its first change or to fence a member.
     pub(super) fn recheck_expectations(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
-        let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.affects_cluster());
+        let changes_cluster = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.affects_cluster());
         // If the playbook has no `approve` step, the executor requested approval after every `expect` had run. They may
         // have become false during the wait, so repeat them in that case too.
-        let was_asked = || {
+        let was_approved_without_step = || {
             run.approval.is_some()
                 && run.last_approval_digest().is_none()
                 && !run.has_changed(ChangeScope::affects_cluster)
                 && !self.executor.draft.cell.subject_of_run(run).about.is_of_kubernetes()
         };
-        if !changes(at.step) || !(self.executor.work.was_interrupted || was_asked()) {
+        if !changes_cluster(at.step) || !(self.executor.work.was_interrupted || was_approved_without_step()) {
             return Ok(());
         }
-        let rows =
-            || run.steps.iter().filter_map(|(path, row)| Some((path, row, run.plan.step(path)?)));
-        let begun = rows().filter(|(_, row, step)| {
-            row.started && row.stage != StepStatus::Disproved && changes(step)
+        let step_runs =
+            || run.steps.iter().filter_map(|(path, step_run)| Some((path, step_run, run.plan.step(path)?)));
+        let started_changes = step_runs().filter(|(_, step_run, step)| {
+            step_run.started && step_run.stage != StepStatus::Disproved && changes_cluster(step)
         });
-        let last = begun.map(|(_, row, _)| row.order).max();
-        let done = rows().filter(|(_, row, step)| row.output().is_some() && changes(step));
-        let last_done = done.map(|(_, row, _)| row.order).max();
-        let is_old = |(_, row, step): (_, &StepRun, &Step)| {
-            let has_read = matches!(step.kind, StepKind::Action(_)) && row.output().is_some();
+        let last_started_change = started_changes.map(|(_, step_run, _)| step_run.order).max();
+        let finished_changes = step_runs().filter(|(_, step_run, step)| step_run.output().is_some() && changes_cluster(step));
+        let last_finished_change = finished_changes.map(|(_, step_run, _)| step_run.order).max();
+        let is_stale_reading = |(_, step_run, step): (_, &StepRun, &Step)| {
+            let has_read = matches!(step.kind, StepKind::Action(_)) && step_run.output().is_some();
             has_read
-                && Some(row.order) > last_done
-                && self.executor.draft.now.since(row.at) > HOST_READING_AGE_MAX
+                && Some(step_run.order) > last_finished_change
+                && self.executor.draft.now.since(step_run.at) > HOST_READING_AGE_MAX
         };
-        if at.step.irreversible && is_cancellable_rebuild(run) && rows().any(is_old) {
+        if at.step.irreversible && is_cancellable_rebuild(run) && step_runs().any(is_stale_reading) {
             self.executor.cancel(run.id, STALE_HOST_CHECKS_MESSAGE);
             return Err(GateBlocked::Changed);
         }
-        if last.is_some() && !action.traits.fences {
+        if last_started_change.is_some() && !action.traits.fences {
             return Ok(());
         }
-        let fresh = run
+        let not_before = run
             .approval
             .iter()
             .map(|approval| approval.at)
             .fold(self.executor.freshness_cutoff(), Time::max)
             .min(self.executor.draft.now);
-        for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
+        for (path, step_run, step) in step_runs().filter(|(_, step_run, _)| Some(step_run.order) > last_started_change) {
             let earlier = LocatedStep { path: path.clone(), step };
             let Some(message) =
-                row.output().map_or(Ok(None), |_| self.reevaluate_step(&earlier, fresh))?
+                step_run.output().map_or(Ok(None), |_| self.reevaluate_step(&earlier, not_before))?
             else {
                 continue;
             };
@@ -108,13 +108,13 @@ impl StepGates<'_, '_> {
     fn reevaluate_step(
         &mut self,
         at: &LocatedStep<'_>,
-        fresh: Time,
+        not_before: Time,
     ) -> Result<Option<String>, GateBlocked> {
         let (executor, run) = (&mut *self.executor, self.run);
         if let StepKind::Expect { that, message } = &at.step.kind {
             return Ok(
                 match executor
-                    .evaluate_condition(run, Some(at), that, fresh, &[])
+                    .evaluate_condition(run, Some(at), that, not_before, &[])
                     .ok_or(GateBlocked::Waiting)?
                 {
                     Ok(true) => None,
@@ -148,12 +148,12 @@ impl StepGates<'_, '_> {
         }
         let in_flight = &mut self.executor.work;
         let is_waiting = in_flight.awaits_probe && in_flight.restarts.contains_key(&at.path);
-        let times = in_flight.restarts.entry(at.path.clone()).or_default();
-        let is_old = action.traits.fences
-            && self.executor.draft.now.since(in_flight.seen_until) > READING_AGE_MAX;
-        if is_old && !is_waiting && *times < STALE_PROBE_RESTARTS_MAX {
-            *times += 1;
-            in_flight.seen_until = self.executor.draft.now;
+        let restart_count = in_flight.restarts.entry(at.path.clone()).or_default();
+        let is_probe_stale = action.traits.fences
+            && self.executor.draft.now.since(in_flight.probe_age_from) > READING_AGE_MAX;
+        if is_probe_stale && !is_waiting && *restart_count < STALE_PROBE_RESTARTS_MAX {
+            *restart_count += 1;
+            in_flight.probe_age_from = self.executor.draft.now;
             self.executor.resume_after_interruption();
             return Err(GateBlocked::Changed);
         }

@@ -12,7 +12,7 @@ impl StepGates<'_, '_> {
     /// Returns the WAL position to journal with the step, if a later check needs it.
     pub(super) fn check_safety(&mut self, call: &Call) -> Result<Option<Value>, GateBlocked> {
         let Self { run, at, .. } = *self;
-        if let Some(position) = self.executor.work.cleared.get(&at.path) {
+        if let Some(position) = self.executor.work.passed_safety_checks.get(&at.path) {
             return Ok(position.clone());
         }
         let setup = &self.executor.draft.cell.setup;
@@ -20,24 +20,24 @@ impl StepGates<'_, '_> {
         let history = ActionHistory::of(run, &setup.catalogue);
         let call = (call, setup.catalogue.get(call.action.as_str()).and_then(|spec| spec.role));
         let (checks, subject) = safety::checks_before_action((run, &history), cluster, at, call);
-        let unread = safety::member_needing_wal_position(run, &history, call);
-        if checks.is_empty() && unread.is_none() {
+        let member_needing_wal = safety::member_needing_wal_position(run, &history, call);
+        if checks.is_empty() && member_needing_wal.is_none() {
             return Ok(None);
         }
         let result =
             self.executor.evaluate_rule(run, (&at.path, CHECK_TIMEOUT), &subject, |facts| {
                 checks.iter().try_for_each(|check| check.evaluate(facts))?;
-                let position = unread.map(|member| facts.read(SafetyRead::Wal(member.to_owned())));
+                let position = member_needing_wal.map(|member| facts.read(SafetyRead::Wal(member.to_owned())));
                 Ok(position.transpose()?.and_then(Value::from_json))
             });
         match result.ok_or(GateBlocked::Waiting)? {
             Ok(position) => {
-                self.executor.work.cleared.insert(at.path.clone(), position.clone());
+                self.executor.work.passed_safety_checks.insert(at.path.clone(), position.clone());
                 Ok(position)
             }
             Err(failure) => {
                 self.drop_prepared_call();
-                self.executor.record_failed_attempt(run.id, &at.path, failure, true);
+                self.executor.record_failed_attempt(run.id, &at.path, failure, /* failed_before_start */ true);
                 Err(GateBlocked::Changed)
             }
         }
