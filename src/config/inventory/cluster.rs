@@ -10,9 +10,9 @@ use super::{
     schedule::{self, Schedule},
     shared::ClusterReadContext,
 };
-use crate::config::{
-    keys::{Keys as _, keys, require},
-    values::field::host_of,
+use crate::config::values::{
+    field::host_of,
+    forms::{NAME, NAME_PATTERN},
 };
 use quorate_domain::{
     alert::labels::Matchers,
@@ -26,6 +26,7 @@ use quorate_domain::{
     rules::{
         codes, entry,
         form::ValueSchema,
+        keys::{Keys as _, keys, require},
         yaml::{
             Node,
             read::{DiagnosticSink, NamingConvention, first_line_span},
@@ -36,44 +37,40 @@ use quorate_domain::{
 keys! {
     pub(in crate::config) struct ClusterKeys<'n> {
         /// The cluster's name. Must be unique.
-        name: Option<String> = required(parsed(ValueSchema::name(NamingConvention::Kebab), read_kebab_name));
+        name: Option<String> = required(parsed(KEBAB_NAME, read_kebab_name));
         /// Selects the alerts that belong to this cluster. Required if there are several clusters.
         r#match: Option<Matchers> = optional(MATCHERS);
         /// Custom labels, available as `cluster.labels` in expressions.
-        labels: Option<BTreeMap<String, String>> =
-            optional(parsed(|| ValueSchema::map(ValueSchema::TEXT), |node, sink| Some(entry::labels(node, sink))));
+        labels: Option<BTreeMap<String, String>> = optional(Map(TEXT));
         /// The shard that manages this cluster. Each shard needs a replica. Ignored with the embedded store.
         shard: Option<String> = optional(parsed(NAME, read_kebab_name)).documented_default(DEFAULT_SHARD);
         /// `observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without
         /// approval, within `loss_budget`.
-        mode: Mode = or(OneOf(&Mode::ALL, Mode::label), "propose");
+        mode: Mode = or(one_of(Mode::ALL, Mode::label), "propose");
         /// The exceptions to `mode`, by playbook and node. The first entry that matches a run decides. It has no effect
         /// in `observe` mode.
-        policy: Option<Vec<PolicyEntry>> =
-            optional(parsed(entry::policy_schema, |node, sink| Some(entry::policy(node, sink))));
+        policy: Option<Vec<PolicyEntry>> = optional(entry::POLICY);
         /// What opens the incidents of the built-in repairs. With `probes`, they also start while monitoring is down.
         /// Responses without `watch: auto` keep their own triggers.
-        triggers: Option<Triggers> =
-            optional(parsed(entry::triggers_schema, entry::triggers)).documented_default(["alerts"]);
+        triggers: Option<Triggers> = optional(entry::TRIGGERS).documented_default(["alerts"]);
         /// The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs
         /// approval.
-        loss_budget: Option<LossBudget> = optional(parsed(entry::loss_budget_schema, entry::loss_budget));
+        loss_budget: Option<LossBudget> = optional(entry::LOSS_BUDGET);
         /// The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes.
         etcd: Option<&'n Node> = optional(part("etcd"));
         /// The cluster's hosts, by name. Required with `etcd.members`, except with layout `statefulset`, which has no
         /// hosts.
         hosts: Option<&'n Node> =
-            optional(Unread(|| ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host")))));
+            optional(|| ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host"))));
         /// How hosts with `transport: ssh` are reached.
         ssh: SshSettings = section();
         /// Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).
         agent: &'static str = or(["installed", "push"].as_slice(), "installed");
         /// Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`,
         /// where it is the cluster that runs the etcd pods.
-        kubernetes: Option<&'n Node> = optional(Unread(KubernetesKeys::schema));
+        kubernetes: Option<&'n Node> = optional(KubernetesKeys::schema);
         /// The limits on nodes that quorate cordons, taints, drains or deletes without approval.
-        disruption_budget: Option<DisruptionBudget> =
-            optional(parsed(entry::disruption_budget_schema, |node, sink| Some(entry::disruption_budget(node, sink))));
+        disruption_budget: Option<DisruptionBudget> = optional(entry::DISRUPTION_BUDGET);
         /// The Prometheus server that monitors this cluster.
         prometheus: Option<&'n Node> = optional(part("prometheus"));
         /// The cluster's Alertmanager, which quorate queries for firing alerts and silences.
@@ -83,7 +80,7 @@ keys! {
         maintenance: Option<Vec<Window>> = optional(List(maintenance::WINDOW));
         /// Playbooks to run periodically, each with its interval. A scheduled playbook may only read, or maintain
         /// etcd's database as `etcd-defragment` does.
-        schedule: Option<Schedule> = optional(parsed_in(schedule::schema, schedule::read));
+        schedule: Option<Schedule> = optional(parsed(schedule::schema, schedule::read));
     }
 }
 
@@ -121,7 +118,7 @@ fn read_entry(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Cluster, Range<usize>)> {
     let errors = sink.error_count();
-    let keys = ClusterKeys::read(node, shared.folder, sink)?;
+    let keys = ClusterKeys::read(node, sink)?;
     if !shared.alone {
         require(node, "match", sink);
     }
@@ -227,7 +224,7 @@ fn read_infrastructure(
         require(node, "hosts", sink);
     }
     let hosts_at = keys.hosts.filter(|_| !has_pods);
-    let section = keys.kubernetes.and_then(|node| kubernetes::read(node, shared.folder, sink));
+    let section = keys.kubernetes.and_then(|node| kubernetes::read(node, sink));
     let kubernetes::KubernetesSection {
         way,
         management,
@@ -237,8 +234,7 @@ fn read_infrastructure(
         template_at,
     } = section.unwrap_or_default();
     let (ssh, push) = (&keys.ssh, keys.agent == "push");
-    let ways =
-        hosts::HostAccessSettings { ssh, push, kubernetes: way.as_ref(), folder: shared.folder };
+    let ways = hosts::HostAccessSettings { ssh, push, kubernetes: way.as_ref() };
     reject_empty_entry(node, sink);
     if let Some(node) = template_at.filter(|_| has_pods) {
         let message = "`nodes` does not apply to layout `statefulset`";

@@ -1,9 +1,8 @@
 //! Describes the keys of each file format, for generating JSON Schemas and reference pages.
 //!
-//! Files are validated by the parsers, not by these descriptions. Each format's description is next to its parser, and
-//! uses the parser's bounds, defaults and enum values. `tests/it/config/schemas/drift.rs` checks that both have the
-//! same keys. A description accepts everything that its parser does, but only the parser checks types and dependencies
-//! between keys.
+//! Most descriptions come from a `keys!` declaration, together with their reader. The others are next to a
+//! hand-written parser, and `tests/it/config/schemas/drift.rs` checks that both have the same keys. A description
+//! accepts everything that its parser does, but only the parser checks types and dependencies between keys.
 
 use std::time::Duration;
 
@@ -160,6 +159,7 @@ pub struct KeySchema {
     /// The schema of the key's value.
     pub form: ValueSchema,
     /// Whether the key is required.
+    #[deprecated(note = "RENAME requirement")]
     pub need: KeyRequirement,
     /// The default value, as it would be written in YAML.
     pub default: Option<Json>,

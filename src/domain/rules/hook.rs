@@ -5,17 +5,31 @@ use std::ops::Range;
 use super::{
     codes,
     document::DocumentHeader,
-    form::{FileSchema, ValueSchema, alternative_key, optional_key, required_key},
+    form::FileSchema,
+    keys::{Keys as _, keys},
     playbook::{
         parse::grammar::{step_list_schema, step_schema_parts},
         phases::{self, list_items},
     },
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, NamingConvention, suggest, text},
+        read::{DiagnosticSink, NamingConvention, suggest, text},
     },
 };
 use crate::rules::action::Catalogue;
+
+keys! {
+    struct HookKeys<'n> {
+        /// The playbook to extend. By default, every playbook that uses the phase.
+        playbook: Option<&'n Node> = optional(Unread(KEBAB_NAME));
+        /// The phase that the steps precede. With `playbook`, it can also be a top-level step.
+        before: Option<&'n Node> = alternative(Unread(TEXT));
+        /// The phase or top-level step that the steps follow.
+        after: Option<&'n Node> = alternative(Unread(TEXT));
+        /// The steps to add, written as in a playbook. They can read the outputs of earlier steps.
+        steps: Option<&'n Node> = required(step_list_schema);
+    }
+}
 
 /// Where a hook's steps go, relative to its anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,23 +58,19 @@ pub(crate) struct Hook<'d> {
 
 impl<'d> Hook<'d> {
     pub(super) fn parse(
-        head: &DocumentHeader<'d>,
+        header: &DocumentHeader<'d>,
         source: &'d str,
         file: usize,
         sink: &mut DiagnosticSink<'d>,
     ) -> Option<Self> {
-        let mut fields = MapReader::of(head.spec, sink)?;
-        let playbook = fields.get("playbook");
-        let (before, after) = (fields.get("before"), fields.get("after"));
-        let steps = fields.require("steps", sink);
-        fields.finish(sink);
+        let HookKeys { playbook, before, after, steps } = HookKeys::read(header.spec, sink)?;
         let (position, anchor) = match (before, after) {
             (Some(anchor), None) => (HookPosition::Before, anchor),
             (None, Some(anchor)) => (HookPosition::After, anchor),
             (Some(_), Some(_)) | (None, None) => {
                 let message = "a hook needs exactly one of `before` and `after`";
                 let help = "name one phase, such as `before: fence-others`";
-                sink.add_help(&codes::MISSING_KEY, &head.name_span, message, help);
+                sink.add_help(&codes::MISSING_KEY, &header.name_span, message, help);
                 return None;
             }
         };
@@ -69,7 +79,7 @@ impl<'d> Hook<'d> {
             None => None,
         };
         Some(Self {
-            name: head.name.clone(),
+            name: header.name.clone(),
             position,
             steps: steps?,
             source,
@@ -88,7 +98,8 @@ impl<'d> Hook<'d> {
             Some(_) => None,
             None => item.get("use").and_then(Node::as_str),
         };
-        anchor == Some(self.anchor.0)
+        let (wanted_anchor, _) = self.anchor;
+        anchor == Some(wanted_anchor)
     }
 
     /// Whether the hook attaches to any item of this playbook.
@@ -132,13 +143,6 @@ fn anchor_name(item: &Node) -> Option<&str> {
 }
 
 /// The keys of a hook.
-#[rustfmt::skip]
 pub fn hook_schema(catalogue: &Catalogue) -> FileSchema {
-    let spec = vec![
-        optional_key("playbook", ValueSchema::name(NamingConvention::Kebab), "The playbook to extend. By default, every playbook that uses the phase."),
-        alternative_key("before", ValueSchema::TEXT, "The phase that the steps precede. With `playbook`, it can also be a top-level step."),
-        alternative_key("after", ValueSchema::TEXT, "The phase or top-level step that the steps follow."),
-        required_key("steps", step_list_schema(), "The steps to add, written as in a playbook. They can read the outputs of earlier steps."),
-    ];
-    FileSchema::for_rule_document("Hook", spec, step_schema_parts(catalogue))
+    FileSchema::for_rule_document("Hook", HookKeys::describe(), step_schema_parts(catalogue))
 }

@@ -7,13 +7,19 @@ use super::{
     document::DocumentHeader,
     expr::Value,
     form::{FileSchema, KeySchema, ValueSchema, optional_key, required_key},
+    keys::{Keys as _, forms::Form as _, keys},
     playbook::{
         model::{Arg, DestructionLevel, Playbook},
         parse::{TIMEOUT_RANGE, call::check_callee_param, literal_value, sha256_hex},
     },
     response::{
         ModeOverride, Rung,
-        parse::{self, grammar as response_keys, guards},
+        parse::{
+            self, ApprovalKeys, GraceKeys,
+            concurrency::CONCURRENCY,
+            grammar as response_keys,
+            guards::{self, GuardKeys},
+        },
     },
     yaml::{
         Node,
@@ -89,29 +95,39 @@ pub(super) struct Override<'d> {
     impact: Option<&'d Node>,
 }
 
-/// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
-#[derive(Debug)]
-struct RungChange<'d> {
-    playbook: Option<&'d Node>,
-    rung: Option<&'d Node>,
-    after: Option<&'d Node>,
-    mode: Option<&'d Node>,
-    params: Option<&'d Node>,
-    timeout: Option<&'d Node>,
+keys! {
+    /// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
+    #[derive(Debug)]
+    struct RungChange<'n> {
+        /// Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to
+        /// all rungs.
+        playbook: Option<&'n Node> = optional(Unread(KEBAB_NAME));
+        /// Limits them to the rung at this position, counted from 1 without the `optional` rungs.
+        rung: Option<&'n Node> = optional(Unread(1..=u32::MAX));
+        /// The minimum time between confirming the failure and running the rung.
+        after: Option<&'n Node> = optional(Unread(parse::DURATION_RANGE));
+        /// Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing,
+        /// and applies to an `optional` rung only with `playbook`.
+        mode: Option<&'n Node> = optional(Unread(one_of(Mode::ALL, Mode::label)));
+        /// Parameter values. They also apply to `quorate plan` and `quorate run`.
+        params: Option<&'n Node> = optional(ANY_MAP);
+        /// The time limit for every run of the rung's playbook, also one that is started by hand.
+        timeout: Option<&'n Node> = optional(Unread(TIMEOUT_RANGE));
+    }
 }
 
 impl<'d> Override<'d> {
     pub(super) fn parse(
-        head: &DocumentHeader<'d>,
+        header: &DocumentHeader<'d>,
         source: &'d str,
         file: usize,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<Self> {
-        let mut fields = MapReader::of(head.spec, sink)?;
+        let mut fields = MapReader::of(header.spec, sink)?;
         let response = fields.require("response", sink);
         let clusters = fields.get("clusters").map(|node| read_cluster_names(node, sink));
         let is_disabled = fields.get("disabled").and_then(|node| boolean(node, sink));
-        let mut changes = vec![RungChange::from_fields(&mut fields)];
+        let mut changes = vec![RungChange::take(&mut fields, sink)];
         let [ladder, watch, grace, guards, concurrency, approval] =
             ["ladder", "watch", "grace", "guards", "concurrency", "approval"]
                 .map(|key| fields.get(key));
@@ -124,7 +140,7 @@ impl<'d> Override<'d> {
         NamingConvention::Kebab.read(response?, sink)?;
         Some(Self {
             file,
-            name: head.name.clone(),
+            name: header.name.clone(),
             source,
             response: response?,
             clusters: clusters.unwrap_or_default(),
@@ -157,13 +173,13 @@ impl<'d> Override<'d> {
         if let Some(new) = self.guards.and_then(|node| guards::read(node, &response.guards, sink)) {
             response.guards = new;
         }
-        let concurrency = self.concurrency.and_then(|node| parse::concurrency::read(node, sink));
+        let concurrency = self.concurrency.and_then(|node| CONCURRENCY.read(node, sink));
         response.concurrency = concurrency.or(response.concurrency);
         let approval =
             self.approval.and_then(|node| parse::parse_approval(node, response.approval, sink));
         response.approval = approval.unwrap_or(response.approval);
         if let Some(node) = self.return_to_service {
-            response.return_to_service = parse::parse_return(node, sink);
+            response.return_to_service = parse::parse_return_to_service(node, sink);
         }
         if let Some(node) = self.impact {
             parse::apply_impact(node, &mut response, sink);
@@ -180,17 +196,9 @@ impl<'d> Override<'d> {
 }
 
 impl<'d> RungChange<'d> {
-    fn from_fields(fields: &mut MapReader<'d>) -> Self {
-        let [playbook, rung, after, mode, params, timeout] =
-            ["playbook", "rung", "after", "mode", "params", "timeout"].map(|key| fields.get(key));
-        Self { playbook, rung, after, mode, params, timeout }
-    }
-
     /// Reads an entry of `ladder`, which must select its rungs.
     fn parse_ladder_entry(node: &'d Node, sink: &mut DiagnosticSink<'_>) -> Option<Self> {
-        let mut fields = MapReader::of(node, sink)?;
-        let change = Self::from_fields(&mut fields);
-        fields.finish(sink);
+        let change = Self::read(node, sink)?;
         if change.playbook.or(change.rung).is_none() {
             let message = "`playbook` or `rung` is missing here";
             sink.add_help(&codes::MISSING_KEY, &node.span, message, "name the rung to change");
@@ -201,7 +209,7 @@ impl<'d> RungChange<'d> {
 
     fn apply(
         &self,
-        name: &str,
+        override_name: &str,
         ladder: &mut [Rung],
         rules: &mut Rules,
         sink: &mut DiagnosticSink<'_>,
@@ -216,7 +224,7 @@ impl<'d> RungChange<'d> {
                 rung.after = after;
             }
         }
-        self.set_mode(name, &mut rungs, &playbooks, sink);
+        self.set_mode(override_name, &mut rungs, &playbooks, sink);
         self.set_params(&mut rungs, &playbooks, &mut rules.overridden, sink);
         if let Some(timeout) = self.timeout.and_then(|node| duration(node, &TIMEOUT_RANGE, sink)) {
             for playbook in playbooks {
@@ -247,27 +255,27 @@ impl<'d> RungChange<'d> {
 
     fn set_mode(
         &self,
-        name: &str,
+        override_name: &str,
         rungs: &mut [&mut Rung],
         playbooks: &[Arc<Playbook>],
         sink: &mut DiagnosticSink<'_>,
     ) {
         let Some(node) = self.mode else { return };
         let mode = read_keyword(node, &Mode::ALL.map(Mode::label), sink).and_then(Mode::parse);
-        let destroys = |rung: &Rung| {
+        let is_destructive = |rung: &Rung| {
             let playbook = playbooks.iter().find(|playbook| playbook.name == rung.playbook);
             playbook.is_some_and(|playbook| playbook.destroys != DestructionLevel::Nothing)
         };
         let is_auto = mode == Some(Mode::Auto);
-        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && destroys(rung))
+        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && is_destructive(rung))
         {
             let message = format!("an override cannot remove the approval of {}", rung.playbook);
             let help = "name a destructive playbook in the cluster's `policy`, \
                         or use `playbook` to select one that destroys nothing";
             return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
         }
-        let is_named = self.playbook.is_some();
-        if is_named
+        let names_playbook = self.playbook.is_some();
+        if names_playbook
             && mode == Some(Mode::Propose)
             && rungs.iter().all(|rung| rung.is_diagnostic)
             && !rungs.is_empty()
@@ -278,15 +286,15 @@ impl<'d> RungChange<'d> {
         }
         for rung in rungs {
             if rung.is_diagnostic {
-                if is_named && mode == Some(Mode::Observe) {
+                if names_playbook && mode == Some(Mode::Observe) {
                     rung.mode = mode;
                 }
-            } else if is_named || !rung.is_optional || !is_auto {
+            } else if names_playbook || !rung.is_optional || !is_auto {
                 let is_implicit =
-                    is_auto && !is_named && self.rung.is_none() && rung.mode == Some(Mode::Propose);
-                rung.mode_override = Some(ModeOverride { name: name.into(), is_auto, is_implicit });
+                    is_auto && !names_playbook && self.rung.is_none() && rung.mode == Some(Mode::Propose);
+                rung.mode_override = Some(ModeOverride { name: override_name.into(), is_auto, is_implicit });
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
-                rung.mode = if is_auto && destroys(rung) { None } else { mode };
+                rung.mode = if is_auto && is_destructive(rung) { None } else { mode };
             }
         }
     }
@@ -345,20 +353,20 @@ fn read_cluster_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Cluster
         .collect()
 }
 
-/// Applies the overrides for all clusters in file order, then those for named clusters. `known` has the name of every
-/// response, including those with errors.
+/// Applies the overrides for all clusters in file order, then those for named clusters. `response_names` has the
+/// name of every response, including those with errors.
 pub(super) fn apply_overrides(
     overrides: &[Override<'_>],
-    known: &[&str],
+    response_names: &[&str],
     rules: &mut Rules,
     sinks: &mut [DiagnosticSink<'_>],
 ) {
     let mut by_cluster: BTreeMap<&ClusterName, Vec<usize>> = BTreeMap::new();
     for (index, one) in overrides.iter().enumerate() {
         let (name, sink) = (one.response_name(), &mut sinks[one.file]);
-        if !known.contains(&name) {
+        if !response_names.contains(&name) {
             let message = format!("there is no response `{name}` to override");
-            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, known));
+            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, response_names));
         } else if one.clusters.is_empty() {
             one.apply(rules, sink);
         }
@@ -370,14 +378,14 @@ pub(super) fn apply_overrides(
     let mut shared: BTreeMap<Vec<usize>, Arc<Rules>> = BTreeMap::new();
     let mut clusters = BTreeMap::new();
     for (cluster, indexes) in by_cluster {
-        let own = shared.entry(indexes).or_insert_with_key(|indexes| {
-            let mut own = rules.clone();
+        let cluster_rules = shared.entry(indexes).or_insert_with_key(|indexes| {
+            let mut cluster_rules = rules.clone();
             for one in indexes.iter().map(|index| &overrides[*index]) {
-                one.apply(&mut own, &mut sinks[one.file]);
+                one.apply(&mut cluster_rules, &mut sinks[one.file]);
             }
-            Arc::new(own)
+            Arc::new(cluster_rules)
         });
-        clusters.insert(cluster.clone(), own.clone());
+        clusters.insert(cluster.clone(), cluster_rules.clone());
     }
     rules.overridden.clusters = clusters;
 }
@@ -387,29 +395,21 @@ pub(super) fn apply_overrides(
 pub fn override_schema() -> FileSchema {
     let name = || ValueSchema::name(NamingConvention::Kebab);
     let optional = |keys: Vec<KeySchema>| ValueSchema::Keys(keys.into_iter().map(|one| optional_key(one.name, one.form, one.about)).collect());
-    let change = || vec![
-        optional_key("playbook", name(), "Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to all rungs."),
-        optional_key("rung", ValueSchema::unsigned_int(1..=u32::MAX), "Limits them to the rung at this position, counted from 1 without the `optional` rungs."),
-        optional_key("after", ValueSchema::Duration(parse::DURATION_RANGE), "The minimum time between confirming the failure and running the rung."),
-        optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing, and applies to an `optional` rung only with `playbook`."),
-        optional_key("params", ValueSchema::map(ValueSchema::Anything), "Parameter values. They also apply to `quorate plan` and `quorate run`."),
-        optional_key("timeout", ValueSchema::Duration(TIMEOUT_RANGE), "The time limit for every run of the rung's playbook, also one that is started by hand."),
-    ];
     let mut spec = vec![
         required_key("response", name(), "The response to change. Settings that the override omits keep their values."),
         optional_key("clusters", ValueSchema::non_empty_list(name()), "The clusters that it applies to. By default, all of them."),
         optional_key("disabled", ValueSchema::Bool, "Whether the response is turned off.").with_default(false),
     ];
-    spec.extend(change());
+    spec.extend(RungChange::describe());
     spec.extend([
-        optional_key("ladder", ValueSchema::list(ValueSchema::Keys(change())), "Changes to several rungs. Each entry needs `playbook` or `rung`."),
+        optional_key("ladder", ValueSchema::list(RungChange::schema()), "Changes to several rungs. Each entry needs `playbook` or `rung`."),
         optional_key("watch", parse::watch::schema(), "As in a response. `true` and `false` take precedence over the cluster's `triggers`."),
-        optional_key("grace", optional(response_keys::grace_keys()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
-        optional_key("guards", optional(response_keys::guard_keys()), "As in a response."),
-        optional_key("concurrency", parse::concurrency::schema(), "As in a response. It replaces the whole setting."),
-        response_keys::return_key(),
+        optional_key("grace", optional(GraceKeys::describe()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
+        optional_key("guards", optional(GuardKeys::describe()), "As in a response."),
+        optional_key("concurrency", CONCURRENCY.schema(), "As in a response. It replaces the whole setting."),
+        response_keys::return_to_service_key(),
         response_keys::impact_key(),
-        optional_key("approval", optional(response_keys::approval_keys()), "As in a response."),
+        optional_key("approval", optional(ApprovalKeys::describe()), "As in a response."),
     ]);
     FileSchema::for_rule_document("Override", spec, Vec::new())
 }

@@ -11,7 +11,8 @@ use crate::{
         codes,
         definitions::Definitions,
         document::DocumentHeader,
-        expr::{Expr, Schema, Template, Type},
+        expr::{Expr, Schema, Template},
+        keys::{Keys as _, forms::Form as _, keys, require},
         playbook::{
             escaping::EscapingPolicy,
             model::Arg,
@@ -23,7 +24,7 @@ use crate::{
         yaml::{
             Node, YamlValue, locate,
             read::{
-                Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, count, duration,
+                Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, duration,
                 first_line_span, list, read_keyword, read_string_list, text,
             },
         },
@@ -42,8 +43,8 @@ pub(in crate::rules) const DURATION_RANGE: Bounds<Duration> =
     Duration::ZERO..=Duration::from_hours(7 * 24);
 /// The allowed range of `grace.for` and `grace.max_gap`. Below a second, they would only measure jitter.
 const GRACE_RANGE: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
-/// The allowed range of `grace.samples`.
-const GRACE_SAMPLES_RANGE: Bounds<u32> = 2..=1000;
+/// The allowed range of `approval.timeout`. It is at most a day, because the evidence becomes stale.
+const APPROVAL_TIMEOUT_RANGE: Bounds<Duration> = Duration::from_secs(10)..=Duration::from_hours(24);
 /// The default `samples`, if that many fit into the grace period.
 const DEFAULT_SAMPLES: u32 = 6;
 /// The default of `grace.max_gap` is a quarter of `grace.for`, clamped to this range. The minimum leaves room for the
@@ -54,6 +55,38 @@ const DEFAULT_MAX_GAP_RANGE: Bounds<Duration> = Duration::from_secs(15)..=Durati
 const DEFAULT_ALERT_MEMORY: Duration = Duration::from_mins(30);
 /// The default of `stale_after`: twice Alertmanager's default `repeat_interval` of 4 h, plus 5 minutes.
 const DEFAULT_STALE_AFTER: Duration = Duration::from_mins(485);
+
+keys! {
+    pub(in crate::rules) struct GraceKeys {
+        /// The length of the grace period.
+        r#for: Option<Duration> = optional(GRACE_RANGE).documented_as_required();
+        /// The minimum number of probes. By default 6, or as many as fit into `for`.
+        samples: Option<u32> = optional(2..=1000);
+        /// The maximum time between two probes. Probes run at half this interval. Must not exceed `for`. By default a
+        /// quarter of `for`, within 15 to 30 seconds.
+        max_gap: Option<Duration> = optional(GRACE_RANGE);
+    }
+
+    struct QuarantineKeys<'n> {
+        /// The condition that ends the quarantine.
+        until: Option<&'n Node> = required(CONDITION);
+        /// The minimum length of the quarantine.
+        at_least: Duration = or(DURATION_RANGE, "0s");
+        /// The maximum length of the quarantine.
+        at_most: Option<Duration> = required(DURATION_RANGE);
+    }
+
+    pub(in crate::rules) struct ApprovalKeys {
+        /// The minimum role required to approve.
+        role: Option<Role> =
+            optional(one_of(Role::ALL, Role::label)).documented_default(Approval::default().role.label());
+        /// How long to wait for approval before the run is cancelled.
+        timeout: Option<Duration> = optional(APPROVAL_TIMEOUT_RANGE).documented_duration(Approval::default().timeout);
+        /// Whether an unanswered request is renewed at its timeout, without a new notification, while the evidence is
+        /// unchanged and its repair is still the best one. After a day, a new run asks.
+        renew: Option<bool> = optional(BOOL).documented_default(Approval::default().is_renewed);
+    }
+}
 
 /// The spans of a response's references to other documents, for the cross-file checks.
 #[derive(Clone, Debug, Default)]
@@ -83,22 +116,22 @@ pub struct RungSpans {
 ///
 /// A response may be returned even if errors were reported, and must then not be used.
 pub fn response(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     sink: &mut DiagnosticSink<'_>,
 ) -> (Option<Response>, ResponseSpans) {
-    let mut places = ResponseSpans { name: head.name_span.clone(), ..ResponseSpans::default() };
-    let mut response = read_response_spec(head, document, sink, &mut places);
+    let mut spans = ResponseSpans { name: header.name_span.clone(), ..ResponseSpans::default() };
+    let mut response = read_response_spec(header, document, sink, &mut spans);
     if let Some(response) = &mut response {
-        if let Some(node) = head.spec.get("watch") {
+        if let Some(node) = header.spec.get("watch") {
             watch::apply(node, response, sink);
         }
-        if let Some(node) = head.spec.get("impact") {
+        if let Some(node) = header.spec.get("impact") {
             apply_impact(node, response, sink);
         }
-        reject_custom_inhibits(response, &places, sink);
+        reject_custom_inhibits(response, &spans, sink);
     }
-    (response, places)
+    (response, spans)
 }
 
 pub(in crate::rules) fn apply_impact(
@@ -111,18 +144,18 @@ pub(in crate::rules) fn apply_impact(
     response.impact = impact.unwrap_or(response.impact);
 }
 
-/// Rejects `inhibits` in a response that has no probes of its own.
+/// Rejects `inhibits` in a response about `host` or `custom`, whose health quorate does not probe.
 fn reject_custom_inhibits(
     response: &Response,
-    places: &ResponseSpans,
+    spans: &ResponseSpans,
     sink: &mut DiagnosticSink<'_>,
 ) {
-    let is_own = response.about.uses_custom_evidence();
-    if let Some(place) = places.inhibits.first().filter(|_| is_own) {
+    let has_custom_evidence = response.about.uses_custom_evidence();
+    if let Some(span) = spans.inhibits.first().filter(|_| has_custom_evidence) {
         let message = "`inhibits` cannot be used with `about: host` or `about: custom`";
         sink.add_help(
             &codes::OUT_OF_RANGE,
-            place,
+            span,
             message,
             "use an inhibition rule in Alertmanager",
         );
@@ -130,12 +163,12 @@ fn reject_custom_inhibits(
 }
 
 fn read_response_spec(
-    head: &DocumentHeader<'_>,
+    header: &DocumentHeader<'_>,
     document: &str,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Option<Response> {
-    let mut fields = MapReader::of(head.spec, sink)?;
+    let mut fields = MapReader::of(header.spec, sink)?;
     let about = fields
         .require("about", sink)
         .and_then(|node| {
@@ -152,37 +185,38 @@ fn read_response_spec(
     let queries = fields.get("queries");
     let (definitions, confirm) = (fields.get("let"), fields.require("confirm", sink));
     let silenced_by = fields.get("silenced_by");
-    let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
+    let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, spans));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
-    let concurrency = fields.get("concurrency").and_then(|node| concurrency::read(node, sink));
+    let concurrency =
+        fields.get("concurrency").and_then(|node| concurrency::CONCURRENCY.read(node, sink));
     let return_to_service =
-        fields.get("return_to_service").and_then(|node| parse_return(node, sink));
+        fields.get("return_to_service").and_then(|node| parse_return_to_service(node, sink));
     let ladder = fields.require("ladder", sink);
     let approval =
         fields.get("approval").and_then(|node| parse_approval(node, Approval::default(), sink));
     fields.finish(sink);
 
-    let names = || signals.keys().map(String::as_str);
-    let labels = || subject.iter().map(String::as_str);
-    let trigger = vocabulary::trigger_schema(names(), labels());
-    let mut schema = vocabulary::response_schema(names(), labels());
+    let signal_names = || signals.keys().map(String::as_str);
+    let subject_labels = || subject.iter().map(String::as_str);
+    let when_schema = vocabulary::trigger_schema(signal_names(), subject_labels());
+    let mut schema = vocabulary::response_schema(signal_names(), subject_labels());
     // Without a valid `about`, allow what any component allows, so that the mistake is reported only once.
     if about.is_none_or(|about| about == RepairComponent::Host) {
-        schema = schema.with("host", Type::Str);
+        schema = vocabulary::with_variables(schema, &["host"], &[]);
     }
     let queries = queries.map_or_default(|node| queries::read(node, &mut schema, sink));
-    let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);
-    let when = when.and_then(|node| compile_condition(node, &trigger, sink));
+    let has_custom_evidence = about.is_none_or(RepairComponent::uses_custom_evidence);
+    let when = when.and_then(|node| compile_condition(node, &when_schema, sink));
     let shared = SharedDefinitions::read(definitions, schema, sink);
     let confirm = confirm.and_then(|node| shared.read_condition(node, sink));
     let silenced_by = silenced_by.map(|node| shared.read_silenced_by(node, &signals, sink));
-    places.quarantine = quarantine.map(|(key, _)| key.span.clone());
+    spans.quarantine = quarantine.map(|(key, _)| key.span.clone());
     let quarantine = quarantine.and_then(|(_, node)| shared.read_quarantine(node, sink));
-    let ladder = ladder.map(|node| shared.read_ladder(node, is_own, sink, places));
+    let ladder = ladder.map(|node| shared.read_ladder(node, has_custom_evidence, sink, spans));
     Some(Response {
-        name: ResponseName::from(head.name.as_str()),
-        description: head.description.clone(),
+        name: ResponseName::from(header.name.as_str()),
+        description: header.description.clone(),
         about: about?,
         subject,
         signals,
@@ -224,7 +258,7 @@ fn read_subject(
 }
 
 /// Reads `return_to_service`, which is a duration or `never`.
-pub(in crate::rules) fn parse_return(
+pub(in crate::rules) fn parse_return_to_service(
     node: &Node,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Duration> {
@@ -312,28 +346,25 @@ pub(in crate::rules) fn parse_grace(
     base: Option<Grace>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Grace> {
-    let mut fields = MapReader::of(node, sink)?;
-    let length = if base.is_some() { fields.get("for") } else { fields.require("for", sink) };
-    let [samples, gap] = ["samples", "max_gap"].map(|key| fields.get(key));
-    fields.finish(sink);
-    let r#for =
-        length.map_or(base.map(|base| base.r#for), |node| duration(node, &GRACE_RANGE, sink));
-    let samples = samples.and_then(|node| count(node, &GRACE_SAMPLES_RANGE, sink));
-    let max_gap = gap.and_then(|node| duration(node, &GRACE_RANGE, sink));
-    let r#for = r#for?;
-    let usual_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
-    let max_gap = max_gap.unwrap_or(base.map_or(usual_gap, |base| base.max_gap).min(r#for));
+    let GraceKeys { r#for, samples, max_gap } = GraceKeys::read(node, sink)?;
+    if base.is_none() {
+        require(node, "for", sink);
+    }
+    let (for_node, max_gap_node) = (node.get("for"), node.get("max_gap"));
+    let r#for = if for_node.is_some() { r#for? } else { base?.r#for };
+    let default_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
+    let max_gap = max_gap.unwrap_or(base.map_or(default_gap, |base| base.max_gap).min(r#for));
     let samples = samples.unwrap_or_else(|| {
-        let usual = base.map_or(DEFAULT_SAMPLES, |base| base.samples);
-        let fitting = u32::try_from(2 * r#for.as_millis() / max_gap.as_millis() + 1);
-        fitting.ok().filter(|_| length.is_some()).map_or(usual, |fitting| fitting.min(usual))
+        let default_samples = base.map_or(DEFAULT_SAMPLES, |base| base.samples);
+        let samples_that_fit = u32::try_from(2 * r#for.as_millis() / max_gap.as_millis() + 1);
+        samples_that_fit.ok().filter(|_| for_node.is_some()).map_or(default_samples, |count| count.min(default_samples))
     });
-    if let Some(gap) = gap.filter(|_| max_gap > r#for) {
+    if let Some(max_gap_node) = max_gap_node.filter(|_| max_gap > r#for) {
         let message = format!(
             "`max_gap` is longer than `for`, so two probes would cover the whole grace period (`max_gap` is {})",
             crate::base::time::format_duration(max_gap)
         );
-        sink.add_help(&codes::OUT_OF_RANGE, &gap.span, message, "set `max_gap` to less than `for`");
+        sink.add_help(&codes::OUT_OF_RANGE, &max_gap_node.span, message, "set `max_gap` to less than `for`");
     }
     Some(Grace { r#for, samples, max_gap })
 }
@@ -341,12 +372,12 @@ pub(in crate::rules) fn parse_grace(
 fn parse_inhibits(
     node: &Node,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Vec<ResponseName> {
     let mut names = Vec::new();
     for item in list(node, sink).unwrap_or_default() {
         if let Some(name) = NamingConvention::Kebab.read(item, sink) {
-            places.inhibits.push(item.span.clone());
+            spans.inhibits.push(item.span.clone());
             names.push(ResponseName::from(name));
         }
     }
@@ -400,91 +431,62 @@ impl SharedDefinitions {
         node: &Node,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<RecoveryQuarantine> {
-        let mut rule = parse_quarantine(node, &self.schema, sink)?;
-        self.names.substitute(
-            [ExpressionMut::Expr(&mut rule.until)],
-            &self.schema,
-            &node.span,
-            sink,
-        );
-        Some(rule)
+        let QuarantineKeys { until, at_least, at_most } = QuarantineKeys::read(node, sink)?;
+        let until = until.and_then(|node| compile_condition(node, &self.schema, sink));
+        let (at_most, at_most_node) = at_most.zip(node.get("at_most"))?;
+        if at_most < at_least {
+            sink.add(&codes::OUT_OF_RANGE, &at_most_node.span, "`at_most` is shorter than `at_least`");
+        }
+        let mut until = until?;
+        self.names.substitute([ExpressionMut::Expr(&mut until)], &self.schema, &node.span, sink);
+        Some(RecoveryQuarantine { until, at_least, at_most })
     }
 
     fn read_ladder(
         &self,
         node: &Node,
-        is_own_alert: bool,
+        has_custom_evidence: bool,
         sink: &mut DiagnosticSink<'_>,
-        places: &mut ResponseSpans,
+        spans: &mut ResponseSpans,
     ) -> Vec<Rung> {
-        let mut rungs = parse_rungs(node, &self.schema, sink, places);
+        let mut rungs = parse_rungs(node, &self.schema, sink, spans);
         for rung in &mut rungs {
             definitions::substitute_in_rung(rung, (&self.names, &self.schema), &node.span, sink);
-            EscapingPolicy::new(is_own_alert, BTreeMap::new()).mark_args(&mut rung.with);
+            EscapingPolicy::new(has_custom_evidence, BTreeMap::new()).mark_args(&mut rung.with);
         }
         rungs
     }
 }
 
-fn parse_quarantine(
-    node: &Node,
-    schema: &Schema,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<RecoveryQuarantine> {
-    let mut fields = MapReader::of(node, sink)?;
-    let until =
-        fields.require("until", sink).and_then(|node| compile_condition(node, schema, sink));
-    let at_least = fields.get("at_least").and_then(|node| duration(node, &DURATION_RANGE, sink));
-    let most = fields.require("at_most", sink);
-    let at_most = most.and_then(|node| duration(node, &DURATION_RANGE, sink));
-    fields.finish(sink);
-    let at_least = at_least.unwrap_or(Duration::ZERO);
-    if let (Some(at_most), Some(node)) = (at_most, most)
-        && at_most < at_least
-    {
-        sink.add(&codes::OUT_OF_RANGE, &node.span, "`at_most` is shorter than `at_least`");
-    }
-    Some(RecoveryQuarantine { until: until?, at_least, at_most: at_most? })
-}
-
-/// Reads the `approval` map. Omitted keys keep their values from the argument `approval`.
+/// Reads `approval`. Omitted keys keep their values from `base`.
 pub(in crate::rules) fn parse_approval(
     node: &Node,
-    mut approval: Approval,
+    base: Approval,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Approval> {
-    let mut fields = MapReader::of(node, sink)?;
-    let words = Role::ALL.map(Role::label);
-    let role =
-        fields.get("role").and_then(|node| read_keyword(node, &words, sink)).and_then(Role::parse);
-    approval.role = role.unwrap_or(approval.role);
-    let timeout =
-        fields.get("timeout").and_then(|node| duration(node, &APPROVAL_TIMEOUT_RANGE, sink));
-    approval.timeout = timeout.unwrap_or(approval.timeout);
-    let is_renewed = fields.get("renew").and_then(|node| boolean(node, sink));
-    approval.is_renewed = is_renewed.unwrap_or(approval.is_renewed);
-    fields.finish(sink);
-    Some(approval)
+    let keys = ApprovalKeys::read(node, sink)?;
+    Some(Approval {
+        role: keys.role.unwrap_or(base.role),
+        timeout: keys.timeout.unwrap_or(base.timeout),
+        is_renewed: keys.renew.unwrap_or(base.is_renewed),
+    })
 }
-
-/// The allowed range of `approval.timeout`. It is at most a day, because the evidence becomes stale.
-const APPROVAL_TIMEOUT_RANGE: Bounds<Duration> = Duration::from_secs(10)..=Duration::from_hours(24);
 
 fn parse_rungs(
     node: &Node,
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Vec<Rung> {
     let items = list(node, sink).unwrap_or_default();
-    items.iter().filter_map(|item| parse_rung(item, schema, sink, places)).collect()
+    items.iter().filter_map(|item| parse_rung(item, schema, sink, spans)).collect()
 }
 
 fn parse_rung(
     node: &Node,
     schema: &Schema,
     sink: &mut DiagnosticSink<'_>,
-    places: &mut ResponseSpans,
+    spans: &mut ResponseSpans,
 ) -> Option<Rung> {
     let mut fields = MapReader::of(node, sink)?;
     let playbook = fields.require("playbook", sink);
@@ -492,12 +494,12 @@ fn parse_rung(
     let mut schema = schema.clone();
     let definitions = fields.get("let").map(|node| definitions::read(node, &mut schema, sink));
     let when = fields.get("when").map(|node| compile_condition(node, &schema, sink));
-    let (written, words) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
-    let mode = written.and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
+    let (mode_node, allowed_modes) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
+    let mode = mode_node.and_then(|node| read_keyword(node, &allowed_modes, sink)).and_then(Mode::parse);
     let is_optional = fields.get("optional").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let is_diagnostic =
         fields.get("diagnostic").and_then(|node| boolean(node, sink)).unwrap_or(false);
-    if let Some(node) = written.filter(|_| is_diagnostic) {
+    if let Some(node) = mode_node.filter(|_| is_diagnostic) {
         let message = "a diagnostic rung never requests approval, so it cannot set `mode`";
         sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, "remove `mode`");
     }
@@ -507,12 +509,12 @@ fn parse_rung(
     fields.finish(sink);
     let playbook = playbook?;
     let name = NamingConvention::Kebab.read(playbook, sink)?;
-    let mut place = RungSpans { playbook: playbook.span.clone(), ..RungSpans::default() };
-    place.mode = written.filter(|_| mode == Some(Mode::Auto)).map(|node| node.span.clone());
+    let mut rung_spans = RungSpans { playbook: playbook.span.clone(), ..RungSpans::default() };
+    rung_spans.mode = mode_node.filter(|_| mode == Some(Mode::Auto)).map(|node| node.span.clone());
     let mut params = BTreeMap::new();
     if let Some(mut fields) = with.and_then(|node| MapReader::of(node, sink)) {
         for (key, value) in fields.take_remaining() {
-            place.with.insert(key.name.clone(), value.span.clone());
+            rung_spans.with.insert(key.name.clone(), value.span.clone());
             params
                 .extend(parse_rung_param(value, &schema, sink).map(|arg| (key.name.clone(), arg)));
         }
@@ -521,7 +523,7 @@ fn parse_rung(
         Some(read) => Some(read?),
         None => None,
     };
-    places.rungs.push(place);
+    spans.rungs.push(rung_spans);
     let after = after.unwrap_or(Duration::ZERO);
     let definitions = definitions.unwrap_or_default();
     let playbook = PlaybookName::from(name);
@@ -529,6 +531,7 @@ fn parse_rung(
         playbook,
         after,
         when,
+        // A diagnostic never requests approval, whatever the cluster's mode.
         mode: if is_diagnostic { Some(Mode::Auto) } else { mode },
         mode_override: None,
         is_optional,

@@ -5,15 +5,18 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use strum::VariantNames;
 
 use super::{
-    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, read_line,
+    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition,
+    control::ExpectKeys,
+    read_line,
     scope::VariableScope,
     until::{parse_until, reject_probe_variables},
 };
 use crate::rules::{
     action::{ActionSpec, ErrorKind},
-    codes,
+    codes, definitions,
     diagnostic::line_and_column,
     expr::{Schema, Type, has_conjunct, nearest_name},
+    keys::{Keys as _, keys},
     playbook::{
         arguments,
         model::{ActionCall, Arg, CleanupEntry, DestructionLevel, OnError, Retry, Step, StepKind},
@@ -23,8 +26,8 @@ use crate::rules::{
     yaml::{
         Key, Node, YamlValue,
         read::{
-            Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, count, duration,
-            first_line_span, list, read_keyword, report_unknown_key, suggest, text,
+            Bounds, DiagnosticSink, MapReader, boolean, duration, first_line_span, list,
+            read_keyword, report_unknown_key, suggest, text,
         },
     },
 };
@@ -34,25 +37,83 @@ pub(super) const CONTROL_KEYS: &[&str] =
     &["foreach", "wait", "expect", "record", "approve", "call", "require"];
 
 /// The allowed range of `retry.attempts`. At the shortest useful delay of 500 ms, 1,000 attempts take 8 minutes.
-pub(super) const RETRY_ATTEMPTS_RANGE: Bounds<u32> = 1..=1000;
+const RETRY_ATTEMPTS_RANGE: Bounds<u32> = 1..=1000;
 /// The allowed range of `retry.delay`.
-pub(super) const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// The default time for which `expect` re-evaluates an unknown result.
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A step's name and unparsed options: every key other than its action or control key.
-struct RawStepOptions<'n> {
-    name: String,
-    name_span: Range<usize>,
-    when: Option<&'n Node>,
-    timeout: Option<(&'n Key, &'n Node)>,
-    retry: Option<(&'n Key, &'n Node)>,
-    until: Option<(&'n Key, &'n Node)>,
-    register: Option<(&'n Key, &'n Node)>,
-    undo: Option<(&'n Key, &'n Node)>,
-    finally: Option<(&'n Key, &'n Node)>,
-    irreversible: Option<(&'n Key, &'n Node)>,
-    on_error: Option<&'n Node>,
+/// The values of `on_error`.
+const ON_ERROR: &[&str] = &["fail", "continue"];
+
+/// A key with its unread value.
+type Entry<'n> = Option<(&'n Key, &'n Node)>;
+
+keys! {
+    /// Every key of a step other than its action or control key, which decides how most of them are read.
+    pub(super) struct StepKeys<'n> {
+        /// The name of the step, unique in the playbook. Expressions refer to it as `steps.NAME`. Each step also has
+        /// one action, or one of `foreach`, `wait`, `expect`, `require`, `record`, `approve` and `call`.
+        name: Option<&'n str> = required(SNAKE_NAME);
+        /// What the step does, in one line of plain text. Requests, plans and the run's progress show it instead of the
+        /// name.
+        title: Option<String> = optional(parsed(TEXT, read_line));
+        /// Up to 16 named expressions for this step and the later steps of its list, including those inside them. Each
+        /// can use those above it, and hides an earlier name.
+        r#let: Option<&'n Node> = optional(definitions::schema);
+        /// The step is skipped if this condition is false, and fails if it is unknown. A step that stops, masks or
+        /// empties a member evaluates it again before each retry, and fails unless it is still true.
+        when: Option<&'n Node> = optional(CONDITION);
+        /// The time limit for one attempt of an action. By default, the action's own limit. For `expect` and `require`,
+        /// how long an unknown result is evaluated again.
+        timeout: Entry<'n> = optional(TIMEOUT_RANGE).with_key();
+        /// How to retry a failed action.
+        retry: Entry<'n> = optional(part("retry")).with_key();
+        /// Repeats an action that changes nothing until this condition holds, at most `retry.attempts` times. It can
+        /// read the step's own output, but no probe results. An unknown result counts as not yet true, and an unusable
+        /// JSON reply fails the step.
+        until: Entry<'n> = optional(Either(CONDITION, ExpectKeys::schema)).with_key();
+        /// A second name for the output of an action, a loop or a call.
+        register: Entry<'n> = optional(SNAKE_NAME).with_key();
+        /// The actions that roll this step back if the run fails before its point of no return. Steps are rolled back
+        /// in reverse order, and the entries of each step run in the order written.
+        undo: Entry<'n> = optional(List(part("entry"))).with_key();
+        /// Cleanup actions, registered when the step's action starts. They run when the enclosing loop item, call or
+        /// run ends, whatever its outcome. They are skipped if the action succeeded without changing anything.
+        finally: Entry<'n> = optional(List(part("entry"))).with_key();
+        /// Whether this action is the point of no return. Guards are checked again before it, and nothing is rolled
+        /// back after it.
+        irreversible: Entry<'n> = optional(BOOL).documented_default(false).with_key();
+        /// Whether the run continues after the step fails or, for a loop, after an item fails.
+        on_error: Option<&'n Node> = optional(Unread(ON_ERROR)).documented_default("fail");
+    }
+
+    /// The keys of an entry of `undo` or `finally`, other than its action.
+    pub(super) struct CleanupKeys<'n> {
+        /// The entry's action is skipped if this condition is false. If it is unknown, the action is not run and the
+        /// run is parked.
+        when: Option<&'n Node> = optional(CONDITION);
+        /// The time limit for one attempt. By default, the action's own limit.
+        timeout: Entry<'n> = optional(TIMEOUT_RANGE).with_key();
+        /// How to retry the action if it fails.
+        retry: Option<&'n Node> = optional(part("retry"));
+    }
+
+    pub(super) struct RetryKeys {
+        /// The total number of attempts, including the first.
+        attempts: Option<u32> = required(RETRY_ATTEMPTS_RANGE);
+        /// The delay between attempts.
+        delay: Duration = or(RETRY_DELAY_RANGE, "0s");
+        /// The kinds of error to retry. By default, all of them.
+        on: Option<Vec<&'static str>> = optional(List(ErrorKind::VARIANTS));
+    }
+}
+
+impl StepKeys<'_> {
+    /// The step's name, which is empty if it is missing or invalid.
+    fn name(&self) -> &str {
+        self.name.unwrap_or_default()
+    }
 }
 
 /// The types that a control step exposes to later steps.
@@ -65,8 +126,8 @@ pub(super) struct ControlStepTypes {
 
 impl ControlStepTypes {
     /// Builds the types from the output type and any other fields of `steps.NAME`.
-    pub(super) fn new<const N: usize>(output: Type, beside: [(&str, Type); N]) -> Self {
-        let fields = beside.into_iter().chain([("output", output.clone())]);
+    pub(super) fn new<const N: usize>(output: Type, other_fields: [(&str, Type); N]) -> Self {
+        let fields = other_fields.into_iter().chain([("output", output.clone())]);
         let fields = fields.map(|(name, ty)| (name.into(), ty));
         Self { step: Type::record_of(fields), output }
     }
@@ -78,7 +139,7 @@ impl StepParser<'_, '_> {
         &mut self,
         node: &Node,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
         if let Some(phase) = node.get("use") {
             let message = "`use` is allowed only at the top level of a playbook";
@@ -86,59 +147,43 @@ impl StepParser<'_, '_> {
             return None;
         }
         let mut fields = MapReader::of(node, self.sink)?;
-        let name = fields.require("name", self.sink);
-        let title = fields.get("title").and_then(|node| read_line(node, self.sink));
-        if let Some(named) = fields.get("let") {
-            scope.read_definitions(named, &[node], self.sink);
+        let options = StepKeys::take(&mut fields, self.sink);
+        if let Some(let_node) = options.r#let {
+            scope.read_definitions(let_node, &[node], self.sink);
         }
-        let beside = RawStepOptions {
-            name: String::new(),
-            name_span: name.map_or_else(|| fields.span.clone(), |node| node.span.clone()),
-            when: fields.get("when"),
-            timeout: fields.entry("timeout"),
-            retry: fields.entry("retry"),
-            until: fields.entry("until"),
-            register: fields.entry("register"),
-            undo: fields.entry("undo"),
-            finally: fields.entry("finally"),
-            irreversible: fields.entry("irreversible"),
-            on_error: fields.get("on_error"),
-        };
-        let name =
-            name.and_then(|node| NamingConvention::Snake.read(node, self.sink)).map(str::to_owned);
-        if let Some(name) = &name {
-            self.check_unique_step_name(name, &beside.name_span);
+        let name_span = &node.get("name").unwrap_or(node).span;
+        if let Some(name) = options.name {
+            self.check_unique_step_name(name, name_span);
         }
-        let found = self.take_kind_key(&mut fields, CONTROL_KEYS);
-        self.safety_facts.has_gap |= found.is_none();
-        let beside = RawStepOptions { name: name.unwrap_or_default(), ..beside };
-        let mut step = found.and_then(|(key, value)| {
+        let kind_entry = self.take_kind_key(&mut fields, CONTROL_KEYS);
+        self.safety_facts.has_unparsed_step |= kind_entry.is_none();
+        let mut step = kind_entry.and_then(|(key, value)| {
             if CONTROL_KEYS.contains(&key.name.as_str()) {
-                self.parse_control_step(key, value, &beside, scope, around)
+                self.parse_control_step(key, value, &options, scope, enclosing)
             } else {
-                self.parse_action_step(key, value, &beside, scope, around)
+                self.parse_action_step((key, value), &options, name_span, scope, enclosing)
             }
         });
         if let Some(step) = &mut step {
-            step.title = title;
+            step.title = options.title;
             scope.substitute(expressions_mut(step), &node.span, self.sink);
-            reject_probe_variables(step, beside.until.map(|(_, node)| node), self.sink);
+            reject_probe_variables(step, options.until.map(|(_, node)| node), self.sink);
         } else {
             // Declare the step anyway, so that later references do not cause more errors.
-            let register = beside.register.and_then(|(_, node)| node.as_str());
-            scope.declare_invalid_step(&beside.name, register);
+            let register = options.register.and_then(|(_, node)| node.as_str());
+            scope.declare_invalid_step(options.name(), register);
             scope.resolve_definitions(self.sink);
         }
         step
     }
 
     fn check_unique_step_name(&mut self, name: &str, span: &Range<usize>) {
-        if let Some(first) = self.safety_facts.names.get(name) {
+        if let Some(first) = self.safety_facts.step_spans.get(name) {
             let (line, _) = line_and_column(self.sink.text(), first.start);
             let message = format!("the step `{name}` is already defined on line {line}");
             self.sink.add(&codes::DUPLICATE_STEP, span, message);
         } else {
-            self.safety_facts.names.insert(name.to_owned(), span.clone());
+            self.safety_facts.step_spans.insert(name.to_owned(), span.clone());
         }
     }
 
@@ -149,11 +194,11 @@ impl StepParser<'_, '_> {
         fields: &mut MapReader<'n>,
         control: &[&str],
     ) -> Option<(&'n Key, &'n Node)> {
-        let known = |key: &Key| {
+        let is_kind_key = |key: &Key| {
             control.contains(&key.name.as_str()) || self.catalogue.contains_key(key.name.as_str())
         };
         let rest = fields.take_remaining();
-        let (kinds, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(key, _)| known(key));
+        let (kinds, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(key, _)| is_kind_key(key));
         for (key, _) in &others {
             self.report_unknown_step_key(key, fields, control);
         }
@@ -200,29 +245,35 @@ impl StepParser<'_, '_> {
 
     fn parse_action_step(
         &mut self,
-        key: &Key,
-        value: &Node,
-        beside: &RawStepOptions<'_>,
+        (key, value): (&Key, &Node),
+        options: &StepKeys<'_>,
+        name_span: &Range<usize>,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
         let spec = self.catalogue.get(key.name.as_str())?;
         let schema = scope.schema();
         self.check_destroys_declared(key, spec);
         let args = arguments::read(value, key, spec, &schema, self.sink);
-        let when = beside.when.map(|node| compile_condition(node, &schema, self.sink));
-        let timeout = self.parse_timeout(beside.timeout);
-        let retry = beside.retry.map(|(_, node)| parse_retry(node, self.sink));
-        let irreversible = self.parse_flag(beside.irreversible);
-        let on_error = self.parse_on_error(beside.on_error, irreversible);
+        let when = options.when.map(|node| compile_condition(node, &schema, self.sink));
+        let timeout = self.parse_timeout(options.timeout);
+        let retry = options.retry.map(|(_, node)| parse_retry(node, self.sink));
+        let irreversible = self.parse_flag(options.irreversible);
+        let on_error = self.parse_on_error(options.on_error, irreversible);
         let on_error =
             if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
-        self.check_action_safety_rules(key, spec, value, beside, irreversible.then_some(around));
+        self.check_action_safety_rules(
+            key,
+            spec,
+            value,
+            options,
+            irreversible.then_some((name_span, enclosing)),
+        );
         let member = value.get("member").and_then(Node::as_str);
         if let Some(member) = member
-            .filter(|_| spec.fences && !self.safety_facts.has_gap && !self.safety_facts.approved)
+            .filter(|_| spec.fences && !self.safety_facts.has_unparsed_step && !self.safety_facts.is_after_approval)
         {
-            let when = beside.when.and_then(Node::as_str).unwrap_or_default();
+            let when = options.when.and_then(Node::as_str).unwrap_or_default();
             self.check_fence_guard(
                 key,
                 member,
@@ -230,18 +281,18 @@ impl StepParser<'_, '_> {
             );
         }
 
-        scope.declare_step_output(&beside.name, Type::record([("output", spec.output.clone())]));
-        let register = self.parse_register(beside.register, &spec.output, scope);
+        scope.declare_step_output(options.name(), Type::record([("output", spec.output.clone())]));
+        let register = self.parse_register(options.register, &spec.output, scope);
         scope.resolve_definitions(self.sink);
-        let entries = scope.schema_of_entry(&spec.output);
-        let undo = self.parse_cleanup_entries(beside.undo, &entries);
-        let finally = self.parse_cleanup_entries(beside.finally, &entries);
+        let cleanup_schema = scope.schema_for_cleanup(&spec.output);
+        let undo = self.parse_cleanup_entries(options.undo, &cleanup_schema);
+        let finally = self.parse_cleanup_entries(options.finally, &cleanup_schema);
         let call = args.map(|args| action_call(spec, args));
-        let until = beside
+        let until = options
             .until
             .map(|entry| parse_until(entry, call.as_ref(), retry.is_some(), scope, self.sink));
         Some(Step {
-            name: beside.name.clone(),
+            name: options.name().to_owned(),
             kind: StepKind::Action(call?),
             when: transpose(when)?,
             timeout: timeout.unwrap_or(spec.timeout),
@@ -258,24 +309,26 @@ impl StepParser<'_, '_> {
         })
     }
 
+    /// Checks an action step against the rules for rollback and fencing. `irreversible` is set if the step is the point
+    /// of no return, and has the span of its name and the loops around it.
     fn check_action_safety_rules(
         &mut self,
         key: &Key,
         spec: &ActionSpec,
         value: &Node,
-        beside: &RawStepOptions<'_>,
-        irreversible: Option<EnclosingLoops>,
+        options: &StepKeys<'_>,
+        irreversible: Option<(&Range<usize>, EnclosingLoops)>,
     ) {
-        if let Some(around) = irreversible {
-            self.record_irreversible_step(&beside.name_span, around);
-            self.safety_facts.is_past_no_return |= beside.when.is_none();
-            if let Some((undo, _)) = beside.undo {
+        if let Some((name_span, enclosing)) = irreversible {
+            self.record_irreversible_step(name_span, enclosing);
+            self.safety_facts.is_past_no_return |= options.when.is_none();
+            if let Some((undo, _)) = options.undo {
                 let message = "the undo of an irreversible step never runs";
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
         } else if spec.is_final
             && !self.safety_facts.is_past_no_return
-            && !self.safety_facts.has_gap
+            && !self.safety_facts.has_unparsed_step
         {
             let message = format!("{} cannot be rolled back", spec.name);
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
@@ -284,8 +337,8 @@ impl StepParser<'_, '_> {
         self.safety_facts.chose_survivor |= spec.chooses;
         self.safety_facts.finds_corrupt_member |=
             spec.role == Some(crate::rules::action::Role::FindCorrupt);
-        let fences = spec.fences && !self.safety_facts.has_gap;
-        if fences && self.safety_facts.irreversible.is_empty() && beside.undo.is_none() {
+        let fences = spec.fences && !self.safety_facts.has_unparsed_step;
+        if fences && self.safety_facts.irreversible_spans.is_empty() && options.undo.is_none() {
             let message =
                 format!("{} has no undo, so a failure would leave the member down", spec.name);
             let help = "add `undo`, or move the step after the point of no return";
@@ -297,10 +350,10 @@ impl StepParser<'_, '_> {
             );
         }
         let member = value.get("member").and_then(Node::as_str);
-        if let Some((undo, entries)) = beside.undo.filter(|_| fences)
+        if let Some((undo, entries)) = options.undo.filter(|_| fences)
             && let Some(inverse) = spec.undo.filter(|inverse| !may_call_action(entries, inverse, member))
             // Do not warn if the undo fences the member again: it is then meant to leave the member down.
-            && !self.catalogue.values().any(|row| row.fences && may_call_action(entries, row.name, member))
+            && !self.catalogue.values().any(|action| action.fences && may_call_action(entries, action.name, member))
         {
             let message = format!("no `undo` entry rolls back {}", spec.name);
             let help = format!("add {inverse} for the same `member`");
@@ -348,25 +401,25 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        beside: &RawStepOptions<'_>,
+        options: &StepKeys<'_>,
         scope: &mut VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> Option<Step> {
-        self.report_misplaced_options(key, beside);
-        let when = beside.when.map(|node| compile_condition(node, &scope.schema(), self.sink));
-        let on_error = self.parse_on_error(beside.on_error, false);
-        let timeout = self.parse_timeout(beside.timeout).unwrap_or(EXPECT_TIMEOUT);
-        let (kind, gives) = self.parse_control_kind(key, value, (beside, on_error), scope, around);
+        self.report_misplaced_options(key, options);
+        let when = options.when.map(|node| compile_condition(node, &scope.schema(), self.sink));
+        let on_error = self.parse_on_error(options.on_error, /* irreversible */ false);
+        let timeout = self.parse_timeout(options.timeout).unwrap_or(EXPECT_TIMEOUT);
+        let (kind, types) = self.parse_control_kind(key, value, (options, on_error), scope, enclosing);
         let mut register = None;
-        if let Some(ControlStepTypes { step, output }) = gives {
-            scope.declare_step_output(&beside.name, step);
-            register = self.parse_register(beside.register, &output, scope);
+        if let Some(ControlStepTypes { step, output }) = types {
+            scope.declare_step_output(options.name(), step);
+            register = self.parse_register(options.register, &output, scope);
         } else {
-            scope.declare_step_output(&beside.name, Type::record([]));
+            scope.declare_step_output(options.name(), Type::record([]));
         }
         scope.resolve_definitions(self.sink);
         Some(Step {
-            name: beside.name.clone(),
+            name: options.name().to_owned(),
             kind: kind?,
             when: transpose(when)?,
             timeout,
@@ -384,14 +437,14 @@ impl StepParser<'_, '_> {
     }
 
     /// Reports the options that cannot be used with this control key.
-    fn report_misplaced_options(&mut self, key: &Key, beside: &RawStepOptions<'_>) {
+    fn report_misplaced_options(&mut self, key: &Key, options: &StepKeys<'_>) {
         let mut misplaced =
-            vec![beside.retry, beside.until, beside.undo, beside.finally, beside.irreversible];
+            vec![options.retry, options.until, options.undo, options.finally, options.irreversible];
         if !["foreach", "call"].contains(&key.name.as_str()) {
-            misplaced.push(beside.register);
+            misplaced.push(options.register);
         }
         if ["foreach", "call", "wait", "approve"].contains(&key.name.as_str()) {
-            misplaced.push(beside.timeout);
+            misplaced.push(options.timeout);
         }
         for (field, _) in misplaced.into_iter().flatten() {
             let message = format!("`{}` cannot be used with `{}`", field.name, key.name);
@@ -403,15 +456,15 @@ impl StepParser<'_, '_> {
         &mut self,
         key: &Key,
         value: &Node,
-        (beside, on_error): (&RawStepOptions<'_>, OnError),
+        (options, on_error): (&StepKeys<'_>, OnError),
         scope: &VariableScope,
-        around: EnclosingLoops,
+        enclosing: EnclosingLoops,
     ) -> (Option<StepKind>, Option<ControlStepTypes>) {
         // An `approve` step satisfies the checks for prior approval only if it has no `when`. Inside a loop, it
         // satisfies them only for the later steps of that loop.
-        let always = beside.when.is_none();
+        let is_unconditional = options.when.is_none();
         match key.name.as_str() {
-            "foreach" => self.parse_foreach(&beside.name, value, scope, around),
+            "foreach" => self.parse_foreach(options.name(), value, scope, enclosing),
             "wait" => (self.parse_wait(value, scope), None),
             "expect" => (self.parse_expect(value, scope), None),
             "require" => (
@@ -420,26 +473,26 @@ impl StepParser<'_, '_> {
             ),
             "record" => {
                 let kind = self.parse_record(value, scope);
-                self.safety_facts.has_gap |= kind.is_none();
+                self.safety_facts.has_unparsed_step |= kind.is_none();
                 (kind, None)
             }
             "approve" => {
-                self.safety_facts.approved |= always;
+                self.safety_facts.is_after_approval |= is_unconditional;
                 let output =
                     Type::record([("reachable", Type::list(Type::Str)), ("by_person", Type::Bool)]);
-                (self.parse_approve(value, around), Some(ControlStepTypes::new(output, [])))
+                (self.parse_approve(value, enclosing), Some(ControlStepTypes::new(output, [])))
             }
             _ => {
-                let (kind, gives) = self.parse_call(value, scope, (around, always), on_error);
-                self.safety_facts.has_gap |= gives.is_none();
-                (kind, gives.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
+                let (kind, types) = self.parse_call(value, scope, (enclosing, is_unconditional), on_error);
+                self.safety_facts.has_unparsed_step |= types.is_none();
+                (kind, types.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
             }
         }
     }
 
     fn parse_register(
         &mut self,
-        entry: Option<(&Key, &Node)>,
+        entry: Entry<'_>,
         output: &Type,
         scope: &mut VariableScope,
     ) -> Option<String> {
@@ -449,17 +502,17 @@ impl StepParser<'_, '_> {
         Some(name.to_owned())
     }
 
-    fn parse_timeout(&mut self, entry: Option<(&Key, &Node)>) -> Option<Duration> {
+    fn parse_timeout(&mut self, entry: Entry<'_>) -> Option<Duration> {
         entry.and_then(|(_, node)| duration(node, &TIMEOUT_RANGE, self.sink))
     }
 
-    fn parse_flag(&mut self, entry: Option<(&Key, &Node)>) -> bool {
+    fn parse_flag(&mut self, entry: Entry<'_>) -> bool {
         entry.and_then(|(_, node)| boolean(node, self.sink)).unwrap_or(false)
     }
 
     fn parse_on_error(&mut self, node: Option<&Node>, irreversible: bool) -> OnError {
         let Some(node) = node else { return OnError::Fail };
-        if read_keyword(node, &["fail", "continue"], self.sink) != Some("continue") {
+        if read_keyword(node, ON_ERROR, self.sink) != Some("continue") {
             return OnError::Fail;
         }
         if irreversible {
@@ -470,11 +523,7 @@ impl StepParser<'_, '_> {
     }
 
     /// Parses the entries of `undo` or `finally`.
-    fn parse_cleanup_entries(
-        &mut self,
-        entry: Option<(&Key, &Node)>,
-        schema: &Schema,
-    ) -> Vec<CleanupEntry> {
+    fn parse_cleanup_entries(&mut self, entry: Entry<'_>, schema: &Schema) -> Vec<CleanupEntry> {
         let Some(items) = entry.and_then(|(_, node)| list(node, self.sink)) else {
             return Vec::new();
         };
@@ -483,9 +532,7 @@ impl StepParser<'_, '_> {
 
     fn parse_cleanup_entry(&mut self, node: &Node, schema: &Schema) -> Option<CleanupEntry> {
         let mut fields = MapReader::of(node, self.sink)?;
-        let when = fields.get("when");
-        let timeout = fields.entry("timeout");
-        let retries = fields.get("retry");
+        let CleanupKeys { when, timeout, retry } = CleanupKeys::take(&mut fields, self.sink);
         let (key, value) = self.take_kind_key(&mut fields, &[])?;
         let spec = self.catalogue.get(key.name.as_str())?;
         self.check_destroys_declared(key, spec);
@@ -497,7 +544,7 @@ impl StepParser<'_, '_> {
         let args = arguments::read(value, key, spec, schema, self.sink);
         let when = when.map(|node| compile_condition(node, schema, self.sink));
         let timeout = self.parse_timeout(timeout);
-        let retry = retries.map(|node| parse_retry(node, self.sink));
+        let retry = retry.map(|node| parse_retry(node, self.sink));
         Some(CleanupEntry {
             call: action_call(spec, args?),
             when: transpose(when)?,
@@ -552,8 +599,8 @@ fn may_call_action(entries: &Node, action: &str, member: Option<&str>) -> bool {
         when.as_str() == Some("false")
             || super::literal_value(when).and_then(|it| it.as_bool()) == Some(false)
     };
-    let mut run = entries.iter().filter(|entry| !entry.get("when").is_some_and(is_never));
-    run.any(|entry| {
+    let mut runnable = entries.iter().filter(|entry| !entry.get("when").is_some_and(is_never));
+    runnable.any(|entry| {
         entry.get(action).is_some_and(|args| args.get("member").and_then(Node::as_str) == member)
     })
 }
@@ -566,22 +613,10 @@ pub(super) fn action_call(spec: &ActionSpec, args: BTreeMap<String, Arg>) -> Act
 }
 
 pub(super) fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
-    let mut retry = Retry::default();
-    let Some(mut fields) = MapReader::of(node, sink) else { return retry };
-    if let Some(attempts) =
-        fields.require("attempts", sink).and_then(|node| count(node, &RETRY_ATTEMPTS_RANGE, sink))
-    {
-        retry.attempts = attempts;
+    let Some(keys) = RetryKeys::read(node, sink) else { return Retry::default() };
+    Retry {
+        attempts: keys.attempts.unwrap_or(Retry::default().attempts),
+        delay: keys.delay,
+        on: keys.on.into_iter().flatten().filter_map(ErrorKind::parse).collect(),
     }
-    if let Some(delay) =
-        fields.get("delay").and_then(|node| duration(node, &RETRY_DELAY_RANGE, sink))
-    {
-        retry.delay = delay;
-    }
-    let words = ErrorKind::VARIANTS;
-    for item in fields.get("on").and_then(|node| list(node, sink)).unwrap_or_default() {
-        retry.on.extend(read_keyword(item, words, sink).and_then(ErrorKind::parse));
-    }
-    fields.finish(sink);
-    retry
 }
