@@ -11,10 +11,7 @@ use futures::{
 
 use super::{
     AlertState, Deadline, Depth, Target, Toolsets,
-    dispatch::{
-        action::{Action, ActionContext},
-        agent_requests, deadline, route,
-    },
+    dispatch::{action::ActionContext, agent_requests, deadline, route},
     etcd::{
         self, claims,
         client::auth::EtcdTokenCache,
@@ -246,7 +243,7 @@ impl InventoryTarget {
         call: &Call,
         is_before: bool,
     ) -> Result<Arc<Cluster>, Failure> {
-        let may_be_down = match route::find_spec(call)?.role {
+        let may_be_down = match route::find_action(call)?.spec.role {
             Some(Role::ReadPower | Role::ReadProtection | Role::PowerOff | Role::PowerOn) => true,
             // The boot ID in `before` ties every attempt to the machine that was checked.
             Some(Role::Reboot) => !is_before,
@@ -310,7 +307,7 @@ impl InventoryTarget {
         before: &Value,
         deadline: &Deadline,
     ) -> Result<CallSuccess, Failure> {
-        let spec = route::find_spec(call)?;
+        let spec = &route::find_action(call)?.spec;
         // Refuse to change a cluster that another run has claimed. Skip this check for an urgent action, which is one
         // whose preconditions, including the claims, were just read. It must start before those readings go stale.
         let (changes, _) = spec.scope_and_resume_policy(|name| call.text(name));
@@ -331,10 +328,10 @@ impl InventoryTarget {
 /// whole cluster's inventory entry, and that of a discovered node has no API access.
 fn host_of(call: &Call) -> Option<&str> {
     let action = route::find_action(call).ok()?;
-    let spec = action.spec();
+    let spec = &action.spec;
     let takes_host =
         spec.permissions.is_empty() && spec.args.iter().any(|arg| arg.ty == ArgType::Host);
-    call.text("host").filter(|_| takes_host || action.runs_on_member_host())
+    call.text("host").filter(|_| takes_host || action.runs_on_member_host)
 }
 
 /// Probes the nodes, waiting for their first list if necessary.
@@ -343,19 +340,14 @@ async fn probe_nodes(api: &KubernetesTarget) -> NodesEvidence {
     Box::pin(api.probe_servers_and_nodes(false, &now)).await.1
 }
 
-/// The agent features that a server needs: all but the `detect` request, which only `quorate init` sends.
-fn repair_features() -> Vec<String> {
-    let detect = <crate::host::detect::DetectInstallation as remote::HostRequest>::NAME;
-    agent_requests::needed_features().into_iter().filter(|name| name != detect).collect()
-}
-
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|one| one.ok && one.capability == Capability::Host) {
         let host = HostName::from(finding.target.as_str());
         if remote::remote_transport(cluster, &host)
             .is_some_and(|way| *way != quorate_domain::inventory::Transport::NONE)
-            && let Err(failure) = remote::require_features(cluster, &host, repair_features()).await
+            && let Err(failure) =
+                remote::require_features(cluster, &host, agent_requests::needed_features()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
         }
@@ -479,7 +471,7 @@ impl Target for InventoryTarget {
     ) -> BoxFuture<'a, Result<CallSuccess, Failure>> {
         let once = move || self.run_call(call, before, deadline);
         let may_repeat = self.cluster.hosting.is_some()
-            && route::find_action(call).is_ok_and(Action::is_retried_during_api_outage);
+            && route::find_action(call).is_ok_and(|action| action.is_retried_during_api_outage);
         let patient = patience::retry_transient_failures(may_repeat, deadline, once);
         Box::pin(deadline::run_effect(deadline, self.with_member_access(patient)))
     }
@@ -528,7 +520,7 @@ impl Target for InventoryTarget {
             discovered.and_then(|(api, node)| api.node_inventory_entry(&self.cluster, node));
         let own = self.entry();
         let cluster = entry.as_ref().unwrap_or(&own);
-        let (spec, on) = (action.spec(), ActionContext { cluster, call });
+        let (spec, on) = (&action.spec, ActionContext { cluster, call });
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != ChangeScope::Nothing {
             // The member is not known yet, because an earlier step chooses it.
@@ -537,10 +529,10 @@ impl Target for InventoryTarget {
             ];
         }
         let mut commands: Vec<_> =
-            action.equivalent_commands(on).into_iter().map(ListedCommand::from).collect();
+            (action.equivalent_commands)(on).into_iter().map(ListedCommand::from).collect();
         if let Some(last) = commands.last_mut() {
-            last.details = action.command_details(on);
-            if let Some(condition) = action.command_condition() {
+            last.details = (action.command_details)(on);
+            if let Some(condition) = action.command_condition {
                 (last.text, last.conditional) =
                     (format!("{} [only if {condition}]", last.text), true);
             }

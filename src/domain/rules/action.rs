@@ -124,6 +124,18 @@ pub enum ArgType {
     Any,
 }
 
+impl ArgType {
+    /// A list with items of this type.
+    pub fn list(item: Self) -> Self {
+        Self::List(Box::new(item))
+    }
+
+    /// A map from strings to values of this type.
+    pub fn map(value: Self) -> Self {
+        Self::Map(Box::new(value))
+    }
+}
+
 /// The declaration of one argument of an action.
 #[derive(Clone, Debug)]
 pub struct ArgSpec {
@@ -148,6 +160,17 @@ pub struct RequiredRbacRule {
     pub name: Option<&'static str>,
     /// The RBAC verbs, such as `get` and `patch`.
     pub verbs: &'static [&'static str],
+}
+
+impl RequiredRbacRule {
+    /// A rule for every object of a resource.
+    pub const fn new(
+        group: &'static str,
+        resource: &'static str,
+        verbs: &'static [&'static str],
+    ) -> Self {
+        Self { group, resource, name: None, verbs }
+    }
 }
 
 /// Validates the value of a literal argument when a playbook is loaded. The error is a message for the user.
@@ -240,7 +263,7 @@ pub struct ActionSpec {
     pub role: Option<Role>,
     /// The Kubernetes permissions that the action may need. In a rule for the group `*`, the group and the `*` in the
     /// resource stand for those that a step's `kind` argument names.
-    pub permissions: &'static [RequiredRbacRule],
+    pub permissions: Vec<RequiredRbacRule>,
     /// The name of an argument that must be a literal, and the check of its value.
     pub literal_arg: Option<(&'static str, LiteralCheck)>,
     /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
@@ -250,7 +273,7 @@ pub struct ActionSpec {
     /// The title of a step that has none. `{kind}`, `{name}` and `{place}` stand for the object that its arguments name.
     pub title: Option<&'static str>,
     /// The Kubernetes permissions with which the action gives better results. It also works without them.
-    pub optional_verbs: &'static [RequiredRbacRule],
+    pub optional_verbs: Vec<RequiredRbacRule>,
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
     /// The default timeout of one attempt.
@@ -303,15 +326,20 @@ impl ActionSpec {
             silences: false,
             disrupts: false,
             keeps: None,
-            permissions: &[],
+            permissions: Vec::new(),
             literal_arg: None,
             lasts_without_undo: false,
             describes_change: false,
             title: None,
-            optional_verbs: &[],
+            optional_verbs: Vec::new(),
             capabilities: &[],
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }
+    }
+
+    /// Declares an action that changes nothing, so that an interrupted call is simply rerun.
+    pub fn read_only(name: &'static str, help: &'static str) -> Self {
+        Self::new(name, ChangeScope::Nothing, OnResume::Rerun, help)
     }
 
     /// What a call changes, and how it resumes after an interruption. `text` looks up the call's string arguments. A

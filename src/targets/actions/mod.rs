@@ -8,13 +8,13 @@ mod silence;
 use super::dispatch::action::Action;
 
 /// All actions of this module.
-pub(crate) fn all() -> Vec<Box<dyn Action>> {
+pub(crate) fn all() -> Vec<Action> {
     vec![
-        Box::new(request::HttpRequestAction),
-        Box::new(notify::NotifyAction),
-        Box::new(notify::EscalateAction),
-        Box::new(query::QueryAction),
-        Box::new(silence::CreateSilence),
-        Box::new(silence::ExpireSilences),
+        request::action(),
+        notify::notify_action(),
+        notify::escalate_action(),
+        query::action(),
+        silence::create_silence_action(),
+        silence::expire_silences_action(),
     ]
 }

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, empty_output, required_arg},
     monitoring::query::{QueryError, Sample, fetch_samples},
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+    action::{ActionSpec, ArgType, CallSuccess, ErrorKind, Failure},
     expr::{Type, Value},
 };
 
@@ -18,35 +16,26 @@ const RESULT_BYTES_MAX: usize = 64 << 10;
 /// Prometheus's own default limit for a query. The step's `timeout` usually ends the request earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// The `prometheus.query` action.
-#[derive(Debug)]
-pub(super) struct QueryAction;
+pub(super) fn action() -> Action {
+    let series = Type::record([("labels", Type::map(Type::Str)), ("value", Type::Double)]);
+    let help = "The PromQL query. `${…}` is allowed only inside quotes, and its value is escaped.";
+    let spec = ActionSpec::read_only(
+        "prometheus.query",
+        "Runs an instant query on the cluster's Prometheus. `series` lists the result, and may be empty. \
+         `value` is known only if there is exactly one series with a finite value. A partial result, or one \
+         of more than 64 KiB, is an error.",
+    )
+    .with_args(vec![required_arg("query", ArgType::Text, help)])
+    .with_output(Type::record([("value", Type::Double), ("series", Type::list(series))]))
+    .runs_query_in("query");
+    Action::new(spec, query)
+}
 
-#[async_trait]
-impl Action for QueryAction {
-    fn spec(&self) -> ActionSpec {
-        let series = Type::record([("labels", Type::map(Type::Str)), ("value", Type::Double)]);
-        let help =
-            "The PromQL query. `${…}` is allowed only inside quotes, and its value is escaped.";
-        ActionSpec::new(
-            "prometheus.query",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Runs an instant query on the cluster's Prometheus. `series` lists the result, and may be empty. \
-             `value` is known only if there is exactly one series with a finite value. A partial result, or one \
-             of more than 64 KiB, is an error.",
-        )
-        .with_args(vec![required_arg("query", ArgType::Text, help)])
-        .with_output(Type::record([("value", Type::Double), ("series", Type::list(series))]))
-        .runs_query_in("query")
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let promql = on.call.text("query").unwrap_or_default().trim();
-        let samples = fetch_samples(on.cluster, promql, REQUEST_TIMEOUT, RESULT_BYTES_MAX).await;
-        let samples = samples.map_err(|error| query_failure(&error))?;
-        Ok(CallSuccess { output: query_output(&samples), changed: false })
-    }
+async fn query(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let promql = on.call.text("query").unwrap_or_default().trim();
+    let samples = fetch_samples(on.cluster, promql, REQUEST_TIMEOUT, RESULT_BYTES_MAX).await;
+    let samples = samples.map_err(|error| query_failure(&error))?;
+    Ok(CallSuccess { output: query_output(&samples), changed: false })
 }
 
 fn query_output(samples: &[Sample]) -> Value {

@@ -5,7 +5,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
 use reqwest::{
     Method, RequestBuilder, Url,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
@@ -44,100 +43,84 @@ const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 /// The request times out this long before the step's deadline, so that it can report its own error.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
-/// The `http.request` action.
-#[derive(Debug)]
-pub(super) struct HttpRequestAction;
+pub(super) fn action() -> Action {
+    let texts = || ArgType::map(ArgType::Text);
+    let files = ArgType::map(ArgType::ServerFile);
+    let changes = "What the request may change. `nothing` declares it safe to repeat, so it is sent again if its \
+                   result is lost.";
+    let spec = ActionSpec::new(
+        "http.request",
+        ChangeScope::Data,
+        OnResume::Park,
+        "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run, and \
+         the output `json` is that body parsed as JSON.",
+    )
+    .with_args(vec![
+        required_arg("method", ArgType::Word(METHODS), "The HTTP method."),
+        required_arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
+        optional_arg("query", texts(), "Query parameters. quorate URL-encodes them."),
+        optional_arg("headers", texts(), "Request headers. Use `headers_from` for secrets."),
+        optional_arg("headers_from", files, "Headers whose values are read from these files. Relative paths start at the directory of `quorate.yaml`."),
+        optional_arg("body", ArgType::Text, "The request body."),
+        optional_arg(
+            "body_from",
+            ArgType::ServerFile,
+            "A file to send as the request body, instead of `body`.",
+        ),
+        optional_arg(
+            "json",
+            ArgType::Any,
+            "A value to send as a JSON body, instead of `body`.",
+        ),
+        required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+        optional_arg(
+            "expect",
+            ArgType::list(ArgType::Int),
+            "The status codes that count as success. Defaults to 200 to 299.",
+        ),
+        optional_arg("ca_file", ArgType::ServerFile, "A PEM file with the CAs to trust instead of the system's."),
+        optional_arg("cert_file", ArgType::ServerFile, "A PEM client certificate. It needs `key_file` and `ca_file`."),
+        optional_arg("key_file", ArgType::ServerFile, "The client certificate's private key."),
+    ])
+    .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+    .replies_with_json_in("body")
+    .changes_declared_in("changes");
+    Action::new(spec, http_request).with_probe(probe_effect).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for HttpRequestAction {
-    fn spec(&self) -> ActionSpec {
-        let texts = || ArgType::Map(Box::new(ArgType::Text));
-        let files = ArgType::Map(Box::new(ArgType::ServerFile));
-        let changes = "What the request may change. `nothing` declares it safe to repeat, so it is sent again if its \
-                       result is lost.";
-        ActionSpec::new(
-            "http.request",
-            ChangeScope::Data,
-            OnResume::Park,
-            "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run, and \
-             the output `json` is that body parsed as JSON.",
-        )
-        .with_args(vec![
-            required_arg("method", ArgType::Word(METHODS), "The HTTP method."),
-            required_arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
-            optional_arg("query", texts(), "Query parameters. quorate URL-encodes them."),
-            optional_arg("headers", texts(), "Request headers. Use `headers_from` for secrets."),
-            optional_arg("headers_from", files, "Headers whose values are read from these files. Relative paths start at the directory of `quorate.yaml`."),
-            optional_arg("body", ArgType::Text, "The request body."),
-            optional_arg(
-                "body_from",
-                ArgType::ServerFile,
-                "A file to send as the request body, instead of `body`.",
-            ),
-            optional_arg(
-                "json",
-                ArgType::Any,
-                "A value to send as a JSON body, instead of `body`.",
-            ),
-            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-            optional_arg(
-                "expect",
-                ArgType::List(Box::new(ArgType::Int)),
-                "The status codes that count as success. Defaults to 200 to 299.",
-            ),
-            optional_arg("ca_file", ArgType::ServerFile, "A PEM file with the CAs to trust instead of the system's."),
-            optional_arg("cert_file", ArgType::ServerFile, "A PEM client certificate. It needs `key_file` and `ca_file`."),
-            optional_arg("key_file", ArgType::ServerFile, "The client certificate's private key."),
-        ])
-        .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
-        .replies_with_json_in("body")
-        .changes_declared_in("changes")
-    }
+async fn http_request(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    send_request(on.call, &on.cluster.config_dir, on.may_change()?).await
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
-        send_request(on.call, &on.cluster.config_dir, changes != ChangeScope::Nothing).await
-    }
+async fn probe_effect(on: ActionContext<'_>) -> Result<InterruptedCallStatus, Failure> {
+    let url = on.call.text("url").unwrap_or_default().to_owned();
+    Ok(InterruptedCallStatus::Unknown(format!(
+        "the response from {url} was lost, and quorate cannot check whether the request took effect"
+    )))
+}
 
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        _before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let url = on.call.text("url").unwrap_or_default().to_owned();
-        Ok(InterruptedCallStatus::Unknown(format!(
-            "the response from {url} was lost, and quorate cannot check whether the request took effect"
-        )))
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let text = |name| on.call.text(name);
+    let mut words: Vec<String> = ["curl", "-X"].map(str::to_owned).into();
+    words.push(text("method").unwrap_or("<method>").to_owned());
+    for (name, flag) in [("ca_file", "--cacert"), ("cert_file", "--cert"), ("key_file", "--key")] {
+        words.extend(text(name).into_iter().flat_map(|file| [flag.to_owned(), file.to_owned()]));
     }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let text = |name| on.call.text(name);
-        let mut words: Vec<String> = ["curl", "-X"].map(str::to_owned).into();
-        words.push(text("method").unwrap_or("<method>").to_owned());
-        for (name, flag) in
-            [("ca_file", "--cacert"), ("cert_file", "--cert"), ("key_file", "--key")]
-        {
-            words
-                .extend(text(name).into_iter().flat_map(|file| [flag.to_owned(), file.to_owned()]));
-        }
-        for (name, value) in string_map_arg(on.call, "headers") {
-            words.extend(["-H".into(), format!("{name}: {value}")]);
-        }
-        for (name, file) in string_map_arg(on.call, "headers_from") {
-            words.extend(["-H".into(), format!("{name}: <{file}>")]);
-        }
-        let body = text("body").map(str::to_owned);
-        let body = text("body_from").map(|file| format!("@{file}")).or(body);
-        words.extend(body.into_iter().flat_map(|body| ["--data-binary".into(), body]));
-        if let Some(json) = on.call.args.get("json") {
-            words.extend(["--json".into(), json.to_json().to_string()]);
-        }
-        let url = text("url").unwrap_or("<url>").to_owned();
-        words.push(
-            request_url(on.call).map_or(url, |full| with_readable_placeholders(full.as_str())),
-        );
-        vec![format_shell_command(&words)]
+    for (name, value) in string_map_arg(on.call, "headers") {
+        words.extend(["-H".into(), format!("{name}: {value}")]);
     }
+    for (name, file) in string_map_arg(on.call, "headers_from") {
+        words.extend(["-H".into(), format!("{name}: <{file}>")]);
+    }
+    let body = text("body").map(str::to_owned);
+    let body = text("body_from").map(|file| format!("@{file}")).or(body);
+    words.extend(body.into_iter().flat_map(|body| ["--data-binary".into(), body]));
+    if let Some(json) = on.call.args.get("json") {
+        words.extend(["--json".into(), json.to_json().to_string()]);
+    }
+    let url = text("url").unwrap_or("<url>").to_owned();
+    words.push(request_url(on.call).map_or(url, |full| with_readable_placeholders(full.as_str())));
+    vec![format_shell_command(&words)]
 }
 
 /// Decodes the brackets of each placeholder, such as `<id>`, in a URL for display.

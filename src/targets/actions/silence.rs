@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
@@ -36,95 +35,83 @@ const AUTHOR: &str = "quorate";
 /// The name prefix of quorate's own alerts, including its notifications and heartbeat. These are never silenced.
 const OWN_ALERT_PREFIX: &str = "Quorate";
 
-/// The `alertmanager.silence` action.
-#[derive(Debug)]
-pub(super) struct CreateSilence;
+pub(super) fn create_silence_action() -> Action {
+    let names = "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
+    let lasts = "The duration of the silence in minutes, from 1 to 240. Defaults to 30.";
+    let spec = ActionSpec::new(
+        "alertmanager.silence",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Silences the given alerts in the cluster's Alertmanager. The cluster must have a `match`, and \
+         Alertmanager must respond within 3s. The run continues even if no silence is created.",
+    )
+    .with_args(vec![
+        required_arg("alerts", ArgType::list(ArgType::Text), names),
+        optional_arg("minutes", ArgType::Int, lasts),
+    ])
+    .with_output(Type::record([("id", Type::Str), ("why_not", Type::Str)]))
+    .undone_by("alertmanager.expire")
+    .affects_only_notifications()
+    .silences_alerts();
+    Action::new(spec, create_silence).with_commands(create_silence_commands)
+}
 
-#[async_trait]
-impl Action for CreateSilence {
-    fn spec(&self) -> ActionSpec {
-        let names = "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
-        let lasts = "The duration of the silence in minutes, from 1 to 240. Defaults to 30.";
-        ActionSpec::new(
-            "alertmanager.silence",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Silences the given alerts in the cluster's Alertmanager. The cluster must have a `match`, and \
-             Alertmanager must respond within 3s. The run continues even if no silence is created.",
-        )
-        .with_args(vec![
-            required_arg("alerts", ArgType::List(Box::new(ArgType::Text)), names),
-            optional_arg("minutes", ArgType::Int, lasts),
-        ])
-        .with_output(Type::record([("id", Type::Str), ("why_not", Type::Str)]))
-        .undone_by("alertmanager.expire")
-        .affects_only_notifications()
-        .silences_alerts()
+async fn create_silence(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let told = |field, text: String, changed| {
+        Ok(CallSuccess { output: Value::map([(field, Value::str(text))]), changed })
+    };
+    let Some(manager) = &on.cluster.alertmanager else {
+        return told("why_not", "the cluster has no Alertmanager configured".into(), false);
+    };
+    if !has_label_matchers(on) {
+        let why =
+            "the cluster has no `match`, so the silence would also cover other clusters' alerts";
+        return told("why_not", why.into(), false);
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let told = |field, text: String, changed| {
-            Ok(CallSuccess { output: Value::map([(field, Value::str(text))]), changed })
-        };
-        let Some(manager) = &on.cluster.alertmanager else {
-            return told("why_not", "the cluster has no Alertmanager configured".into(), false);
-        };
-        if !has_label_matchers(on) {
-            let why = "the cluster has no `match`, so the silence would also cover other clusters' alerts";
-            return told("why_not", why.into(), false);
-        }
-        let Some(wanted) = desired_silence(on) else {
-            return told("why_not", "none of these alerts may be silenced".into(), false);
-        };
-        match with_alertmanager_timeout(on, upsert_silence(manager, on.call, &wanted)).await {
-            Ok(id) => told("id", id, true),
-            // The silence may exist despite the error. Report a change, so that it is expired later.
-            Err(why) => told("why_not", why, true),
-        }
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let line = |names: String| {
-            let (lasts, of) = (format_duration(silence_duration(on.call)), &on.cluster.matches);
-            let matchers =
-                format_shell_command(&[format!("alertname=~\"{names}\""), of.to_string()]);
-            format!("amtool silence add --duration={lasts} {matchers}")
-        };
-        let manager = on.cluster.alertmanager.as_ref().filter(|_| has_label_matchers(on));
-        manager.and(alert_name_regex(on.call)).map(line).into_iter().collect()
+    let Some(wanted) = desired_silence(on) else {
+        return told("why_not", "none of these alerts may be silenced".into(), false);
+    };
+    match with_alertmanager_timeout(on, upsert_silence(manager, on.call, &wanted)).await {
+        Ok(id) => told("id", id, true),
+        // The silence may exist despite the error. Report a change, so that it is expired later.
+        Err(why) => told("why_not", why, true),
     }
 }
 
-/// The `alertmanager.expire` action.
-#[derive(Debug)]
-pub(super) struct ExpireSilences;
+fn create_silence_commands(on: ActionContext<'_>) -> Vec<String> {
+    let line = |names: String| {
+        let (lasts, of) = (format_duration(silence_duration(on.call)), &on.cluster.matches);
+        let matchers = format_shell_command(&[format!("alertname=~\"{names}\""), of.to_string()]);
+        format!("amtool silence add --duration={lasts} {matchers}")
+    };
+    let manager = on.cluster.alertmanager.as_ref().filter(|_| has_label_matchers(on));
+    manager.and(alert_name_regex(on.call)).map(line).into_iter().collect()
+}
 
-#[async_trait]
-impl Action for ExpireSilences {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "alertmanager.expire",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Expires the silences that this run created, and no others. The run continues even if this fails.",
-        )
-        .affects_only_notifications()
-    }
+pub(super) fn expire_silences_action() -> Action {
+    let spec = ActionSpec::new(
+        "alertmanager.expire",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Expires the silences that this run created, and no others. The run continues even if this fails.",
+    )
+    .affects_only_notifications();
+    Action::new(spec, expire_silences)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let Some(manager) = &on.cluster.alertmanager else {
-            return Ok(done_without_output(false));
-        };
-        let stays = |why| {
-            let message =
-                format!("cannot expire the silence, so it stays active until its end time: {why}");
-            Failure::new(ErrorKind::Unavailable, message)
-        };
-        with_alertmanager_timeout(on, expire_run_silences(manager, on.call))
-            .await
-            .map(done_without_output)
-            .map_err(stays)
-    }
+async fn expire_silences(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let Some(manager) = &on.cluster.alertmanager else {
+        return Ok(done_without_output(false));
+    };
+    let stays = |why| {
+        let message =
+            format!("cannot expire the silence, so it stays active until its end time: {why}");
+        Failure::new(ErrorKind::Unavailable, message)
+    };
+    with_alertmanager_timeout(on, expire_run_silences(manager, on.call))
+        .await
+        .map(done_without_output)
+        .map_err(stays)
 }
 
 /// Whether the cluster has label matchers. Without them, a silence would also mute other clusters' alerts. Even if
@@ -262,7 +249,7 @@ mod tests {
         let why = done.output.get("why_not").and_then(Value::as_str).unwrap();
         assert!(why.contains("no `match`") && !done.changed, "{why}");
         assert_eq!(
-            CreateSilence.equivalent_commands(ActionContext { cluster: &cluster, call: &call }),
+            create_silence_commands(ActionContext { cluster: &cluster, call: &call }),
             [""; 0]
         );
     }

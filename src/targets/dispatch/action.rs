@@ -1,13 +1,17 @@
-//! The `Action` trait: an action's declaration and its implementation.
+//! An `Action`: a declaration, and the functions that implement it.
 //!
 //! `quorate check`, plans, approvals, the reference documentation and the simulated cluster all derive from the
 //! `ActionRegistry`. No code matches an action by name, so anything that it needs to know belongs in the declaration.
 
-use std::{collections::BTreeMap, fmt::Debug, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc};
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
-use crate::host::storage::paths::{self, MemberRunPaths};
+use super::route::find_action;
+use crate::host::{
+    remote::Requirement,
+    storage::paths::{self, MemberRunPaths},
+};
 use quorate_domain::{
     base::id::HostName,
     inventory::{Cluster, Member},
@@ -47,101 +51,226 @@ impl<'a> ActionContext<'a> {
     pub(crate) fn data_paths(self) -> Result<MemberRunPaths, Failure> {
         Ok(MemberRunPaths::new(self.cluster, self.member()?, self.call.run))
     }
+
+    /// Whether the call may change something. With some actions, the step declares that.
+    pub(crate) fn may_change(self) -> Result<bool, Failure> {
+        let (scope, _) =
+            find_action(self.call)?.spec.scope_and_resume_policy(|name| self.call.text(name));
+        Ok(scope != ChangeScope::Nothing)
+    }
 }
 
-/// A built-in operation that a playbook step can call.
+/// An async function that takes an [`ActionContext`] and, if it needs it, the `before` state as a `&Value`.
+///
+/// `Args` only tells the two forms apart, and is inferred.
+pub(crate) trait Handler<'a, Args, T>: Send + Sync + 'static {
+    fn call(&self, on: ActionContext<'a>, before: &'a Value) -> BoxFuture<'a, Result<T, Failure>>;
+}
+
+impl<'a, F, Fut, T> Handler<'a, (), T> for F
+where
+    F: Fn(ActionContext<'a>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T, Failure>> + Send + 'a,
+{
+    fn call(&self, on: ActionContext<'a>, _: &'a Value) -> BoxFuture<'a, Result<T, Failure>> {
+        Box::pin(self(on))
+    }
+}
+
+impl<'a, F, Fut, T> Handler<'a, Value, T> for F
+where
+    F: Fn(ActionContext<'a>, &'a Value) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T, Failure>> + Send + 'a,
+{
+    fn call(&self, on: ActionContext<'a>, before: &'a Value) -> BoxFuture<'a, Result<T, Failure>> {
+        Box::pin(self(on, before))
+    }
+}
+
+type BoxedHandler<T> = Box<
+    dyn for<'a> Fn(ActionContext<'a>, &'a Value) -> BoxFuture<'a, Result<T, Failure>> + Send + Sync,
+>;
+
+fn boxed<Args, T>(handler: impl for<'a> Handler<'a, Args, T>) -> BoxedHandler<T> {
+    Box::new(move |on, before| handler.call(on, before))
+}
+
+/// Formats lines of text about a call, for display.
+type Describe = Box<dyn Fn(ActionContext<'_>) -> Vec<String> + Send + Sync>;
+
+/// Returns the file to lock while a call runs, if any.
+type LockPath = fn(ActionContext<'_>) -> Result<Option<PathBuf>, Failure>;
+
+/// A built-in operation that a playbook step can call. Start with [`Action::new`], and chain a method for each
+/// default that does not fit.
 ///
 /// *Guarantees*: `read_before_state` and `probe_effect` change nothing. `act` has one effect, and refuses if it would
 /// be harmful now, whatever was checked earlier.
 ///
 /// *Assumptions*: the arguments match the spec. The caller journals before and after `act`, holds the member's lock if
 /// the spec declares a change to its host, and cancels `act` by dropping it.
-#[async_trait]
-pub(crate) trait Action: Send + Sync + Debug {
-    /// The action's declaration in the catalogue.
-    fn spec(&self) -> ActionSpec;
+pub(crate) struct Action {
+    pub(crate) spec: ActionSpec,
+    act: BoxedHandler<CallSuccess>,
+    read_before_state: Option<BoxedHandler<Value>>,
+    probe_effect: Option<BoxedHandler<InterruptedCallStatus>>,
+    pub(crate) runs_on_member_host: bool,
+    pub(crate) requirement: Requirement,
+    pub(crate) is_retried_during_api_outage: bool,
+    pub(crate) result_without_volume: Option<CallSuccess>,
+    pub(crate) lock_path: LockPath,
+    pub(crate) named_programs: fn(&Call) -> Vec<PathBuf>,
+    pub(crate) named_paths: &'static [&'static str],
+    pub(crate) etcd_setting_names: fn(&Call) -> Vec<String>,
+    pub(crate) equivalent_commands: Describe,
+    pub(crate) command_condition: Option<&'static str>,
+    pub(crate) command_details: fn(ActionContext<'_>) -> Vec<String>,
+}
 
-    /// Whether the action must run on the member's host, because it needs the files or processes there.
-    fn runs_on_member_host(&self) -> bool {
-        needs_host_lock(&self.spec())
+impl Action {
+    /// An action that `act` performs. If it changes something on its member's host, it runs there under the member's
+    /// lock. Otherwise it runs on the server.
+    pub(crate) fn new<Args>(
+        spec: ActionSpec,
+        act: impl for<'a> Handler<'a, Args, CallSuccess>,
+    ) -> Self {
+        let needs_lock = needs_host_lock(&spec);
+        let member_lock: LockPath = |on| Ok(Some(on.data_paths()?.lock_file().to_path_buf()));
+        Self {
+            spec,
+            act: boxed(act),
+            read_before_state: None,
+            probe_effect: None,
+            runs_on_member_host: needs_lock,
+            requirement: Requirement::Always,
+            is_retried_during_api_outage: false,
+            result_without_volume: None,
+            lock_path: if needs_lock { member_lock } else { |_| Ok(None) },
+            named_programs: |_| Vec::new(),
+            named_paths: &[],
+            etcd_setting_names: |_| Vec::new(),
+            equivalent_commands: Box::new(|_| Vec::new()),
+            command_condition: None,
+            command_details: |_| Vec::new(),
+        }
     }
 
-    /// Whether the action only calls the API server that hosts a `StatefulSet`, and may be retried while that server is
-    /// down.
-    fn is_retried_during_api_outage(&self) -> bool {
-        false
+    /// Sets how to read the state that `act` is about to change. The result is passed to `act` and to the probe.
+    pub(crate) fn with_before_state(self, read: impl for<'a> Handler<'a, (), Value>) -> Self {
+        Self { read_before_state: Some(boxed(read)), ..self }
     }
 
-    /// The result for a pod member that has no volume. `None` makes that case a failure.
-    fn result_without_volume(&self) -> Option<CallSuccess> {
-        None
+    /// Sets how to check whether an earlier `act` with no recorded result took effect. Finding no trace of the effect
+    /// does not by itself prove that `act` changed nothing.
+    pub(crate) fn with_probe<Args>(
+        self,
+        probe: impl for<'a> Handler<'a, Args, InterruptedCallStatus>,
+    ) -> Self {
+        Self { probe_effect: Some(boxed(probe)), ..self }
     }
 
-    /// The file to lock on the host while the action runs.
-    fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        let is_locked = needs_host_lock(&self.spec());
-        is_locked
-            .then(|| on.data_paths().map(|places| places.lock_file().to_path_buf()))
-            .transpose()
+    /// Runs the action on the host that the call names, because it needs the files or processes there.
+    pub(crate) fn on_host(self) -> Self {
+        Self { runs_on_member_host: true, ..self }
     }
 
-    /// The programs that the call's arguments name. If the host has an `agent.yaml`, it must allow them.
-    fn named_programs(&self, _call: &Call) -> Vec<PathBuf> {
-        Vec::new()
+    /// Runs the action on the server and without the member's lock, although it changes something for a member.
+    pub(crate) fn on_server(self) -> Self {
+        Self { runs_on_member_host: false, lock_path: |_| Ok(None), ..self }
     }
 
-    /// The paths that the action uses, apart from its member's. If the host has an `agent.yaml`, it must allow them.
-    fn named_paths(&self) -> Vec<PathBuf> {
-        Vec::new()
+    /// Sets the file to lock while the action runs.
+    pub(crate) fn with_lock(self, lock_path: LockPath) -> Self {
+        Self { lock_path, ..self }
     }
 
-    /// The names of the etcd settings that the call applies to a member.
-    fn etcd_setting_names(&self, _call: &Call) -> Vec<String> {
-        Vec::new()
+    /// Declares that an agent may lack the action without counting as outdated, because only some setups need it.
+    pub(crate) fn optional_for_agents(self) -> Self {
+        Self { requirement: Requirement::Never, ..self }
     }
 
-    /// Reads the state that `act` is about to change. The result is passed to `act` and `probe_effect`.
-    async fn read_before_state(&self, _on: ActionContext<'_>) -> Result<Value, Failure> {
-        Ok(empty_output())
+    /// Declares that the action only calls the API server that hosts a `StatefulSet`, and may be retried while that
+    /// server is down.
+    pub(crate) fn retried_during_api_outage(self) -> Self {
+        Self { is_retried_during_api_outage: true, ..self }
     }
 
-    /// Performs the action.
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure>;
+    /// Sets the result for a pod member that has no volume. By default, that case is a failure.
+    pub(crate) fn with_result_without_volume(self, result: CallSuccess) -> Self {
+        Self { result_without_volume: Some(result), ..self }
+    }
 
-    /// Checks whether an earlier `act` with no recorded result took effect. Finding no trace of the effect does not by
-    /// itself prove that `act` changed nothing.
-    async fn probe_effect(
+    /// Sets the programs that a call runs. If the host has an `agent.yaml`, it must allow them.
+    pub(crate) fn runs_programs(self, named_programs: fn(&Call) -> Vec<PathBuf>) -> Self {
+        Self { named_programs, ..self }
+    }
+
+    /// Sets the paths that the action uses, apart from its member's. If the host has an `agent.yaml`, it must allow
+    /// them.
+    pub(crate) fn uses_paths(self, named_paths: &'static [&'static str]) -> Self {
+        Self { named_paths, ..self }
+    }
+
+    /// Sets the names of the etcd settings that a call applies to a member.
+    pub(crate) fn sets_etcd_flags(self, etcd_setting_names: fn(&Call) -> Vec<String>) -> Self {
+        Self { etcd_setting_names, ..self }
+    }
+
+    /// Sets the equivalent shell commands, for display. Values from earlier steps appear as `<…>`.
+    pub(crate) fn with_commands(
+        self,
+        commands: impl Fn(ActionContext<'_>) -> Vec<String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { equivalent_commands: Box::new(commands), ..self }
+    }
+
+    /// Sets the condition under which the action runs its last command, if it decides that by itself.
+    pub(crate) fn with_command_condition(self, condition: &'static str) -> Self {
+        Self { command_condition: Some(condition), ..self }
+    }
+
+    /// Sets the lines that belong to the last command, such as a diff.
+    pub(crate) fn with_command_details(self, lines: fn(ActionContext<'_>) -> Vec<String>) -> Self {
+        Self { command_details: lines, ..self }
+    }
+
+    pub(crate) async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let Some(read) = &self.read_before_state else { return Ok(empty_output()) };
+        read(on, &Value::Null).await
+    }
+
+    pub(crate) async fn act(
         &self,
-        _on: ActionContext<'_>,
-        _before: &Value,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<CallSuccess, Failure> {
+        (self.act)(on, before).await
+    }
+
+    pub(crate) async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
     ) -> Result<InterruptedCallStatus, Failure> {
-        let name = self.spec().name;
-        Ok(InterruptedCallStatus::Unknown(format!(
-            "{name} cannot check whether an earlier attempt took effect"
-        )))
+        let Some(probe) = &self.probe_effect else {
+            let name = self.spec.name;
+            let reason = format!("{name} cannot check whether an earlier attempt took effect");
+            return Ok(InterruptedCallStatus::Unknown(reason));
+        };
+        probe(on, before).await
     }
+}
 
-    /// The equivalent shell commands, for display. Read-only actions have none. Values from earlier steps appear as
-    /// `<…>`.
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// The condition under which the action runs its last command, if it decides that by itself.
-    fn command_condition(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// Lines that belong to the last command, such as a diff.
-    fn command_details(&self, _on: ActionContext<'_>) -> Vec<String> {
-        Vec::new()
+impl fmt::Debug for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.spec.name)
     }
 }
 
 /// Whether an action changes something on its member's host, so that it needs the lock there.
 pub fn needs_host_lock(spec: &ActionSpec) -> bool {
-    let is_of_one = spec.args.iter().any(|arg| arg.ty == ArgType::Member);
-    is_of_one
+    let names_member = spec.args.iter().any(|arg| arg.ty == ArgType::Member);
+    names_member
         && match spec.changes {
             ChangeScope::OwnFiles | ChangeScope::Service | ChangeScope::Data => true,
             ChangeScope::Nothing
@@ -164,7 +293,7 @@ pub(crate) fn done_without_output(changed: bool) -> CallSuccess {
 /// All actions, by name.
 #[derive(Debug)]
 pub(crate) struct ActionRegistry {
-    actions: BTreeMap<&'static str, Box<dyn Action>>,
+    actions: BTreeMap<&'static str, Action>,
     catalogue: Catalogue,
 }
 
@@ -176,26 +305,26 @@ pub(crate) struct DuplicateActionError(&'static str);
 impl ActionRegistry {
     /// Builds a registry, rejecting duplicate names.
     pub(crate) fn from_actions(
-        all: impl IntoIterator<Item = Box<dyn Action>>,
+        all: impl IntoIterator<Item = Action>,
     ) -> Result<Self, DuplicateActionError> {
         let mut actions = BTreeMap::new();
         for action in all {
-            let name = action.spec().name;
+            let name = action.spec.name;
             if actions.insert(name, action).is_some() {
                 return Err(DuplicateActionError(name));
             }
         }
-        let rows = actions.iter().map(|(name, action)| (*name, action.spec()));
+        let rows = actions.iter().map(|(name, action)| (*name, action.spec.clone()));
         let catalogue = Arc::new(rows.collect());
         Ok(Self { actions, catalogue })
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&dyn Action> {
-        self.actions.get(name).map(|action| &**action)
+    pub(crate) fn get(&self, name: &str) -> Option<&Action> {
+        self.actions.get(name)
     }
 
-    pub(crate) fn spec(&self, name: &str) -> Option<&ActionSpec> {
-        self.catalogue.get(name)
+    pub(crate) fn actions(&self) -> impl Iterator<Item = &Action> {
+        self.actions.values()
     }
 
     /// The specs of all actions.
@@ -229,33 +358,10 @@ pub(crate) const ETCD_ID_TYPE: Type = Type::Str;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_domain::rules::action::OnResume;
 
-    #[derive(Debug)]
-    struct StubAction(ActionSpec);
-
-    #[async_trait]
-    impl Action for StubAction {
-        fn spec(&self) -> ActionSpec {
-            self.0.clone()
-        }
-
-        async fn act(
-            &self,
-            _on: ActionContext<'_>,
-            _before: &Value,
-        ) -> Result<CallSuccess, Failure> {
-            Ok(done_without_output(false))
-        }
-    }
-
-    fn stub_action(name: &'static str) -> Box<dyn Action> {
-        Box::new(StubAction(ActionSpec::new(
-            name,
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Nothing.",
-        )))
+    fn stub_action(name: &'static str) -> Action {
+        let act = async |_: ActionContext<'_>| Ok(done_without_output(false));
+        Action::new(ActionSpec::read_only(name, "Nothing."), act)
     }
 
     #[test]

@@ -1,42 +1,25 @@
 //! Lists every request that an agent answers.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    catalogue::{catalogue, registry},
+    catalogue::registry,
     deadline::{self, Deadline},
-    route::{ActRequest, BeforeStateRequest, ProbeEffectRequest},
+    route,
 };
 use crate::{
-    epoch::{self, LeaderStamp, StampedRequest, record, takeover::RaiseEpoch},
-    etcd::{
-        actions::HashSnapshot,
-        built::ReadBuiltClusterId,
-        claims::ClaimRequest,
-        preflight::{HostPreflightRequest, hosts::ReadTools},
-        probe::peer_connectivity::MemberDiagnosticsRequest,
-        snapshot::{
-            backups::NewestBackup,
-            transfer::{CommitBackup, ReadBackup, VerifyBackup, WriteBackup},
-        },
-    },
+    epoch::{self, LeaderStamp, StampedRequest, record},
+    etcd::{self, preflight, snapshot::transfer},
     host::{
-        actions::{OPTIONAL_ACTIONS, reboot::RebootRequest, system_logs::SystemLogsRequest},
-        detect::DetectInstallation,
-        identity::ReadIdentity,
-        node::look::HostProbeRequest,
-        questions::{
-            IsMasked, ReadBackupFreeSpace, ReadDataState, ReadLastExit, ReadProcess, ReadRevisions,
-            VerifyProcessRequest,
-        },
+        self, questions,
         remote::{
-            HostAllowlists, HostRequest, briefing::LoadedAgentCluster, features,
+            HostAllowlists, HostRequest, Requirement, briefing::LoadedAgentCluster, features,
             frame::AgentRequestFrame,
         },
-        storage::cleanup::RemoveRetainedFiles,
     },
 };
 use quorate_domain::{
@@ -44,126 +27,130 @@ use quorate_domain::{
     rules::action::{ErrorKind, Failure},
 };
 
-/// Calls a macro with every request type.
-macro_rules! with_requests {
-    ($then:ident) => {
-        $then!(
-            ReadDataState,
-            ReadRevisions,
-            ReadLastExit,
-            ReadProcess,
-            VerifyProcessRequest,
-            MemberDiagnosticsRequest,
-            IsMasked,
-            HostProbeRequest,
-            ReadBackupFreeSpace,
-            ClaimRequest,
-            ReadBuiltClusterId,
-            ReadTools,
-            HashSnapshot,
-            NewestBackup,
-            VerifyBackup,
-            ReadBackup,
-            WriteBackup,
-            CommitBackup,
-            HostPreflightRequest,
-            DetectInstallation,
-            ReadIdentity,
-            SystemLogsRequest,
-            RebootRequest,
-            RaiseEpoch,
-            RemoveRetainedFiles,
-            BeforeStateRequest,
-            ActRequest,
-            ProbeEffectRequest
-        )
-    };
+const REQUESTS: &[RequestType] = &[
+    RequestType::of::<questions::ReadDataState>(),
+    RequestType::of::<questions::ReadRevisions>(),
+    RequestType::of::<questions::ReadLastExit>(),
+    RequestType::of::<questions::ReadProcess>(),
+    RequestType::of::<questions::VerifyProcessRequest>(),
+    RequestType::of::<questions::IsMasked>(),
+    RequestType::of::<questions::ReadBackupFreeSpace>(),
+    RequestType::of::<etcd::probe::peer_connectivity::MemberDiagnosticsRequest>(),
+    RequestType::of::<etcd::claims::ClaimRequest>(),
+    RequestType::of::<etcd::built::ReadBuiltClusterId>(),
+    RequestType::of::<etcd::actions::HashSnapshot>(),
+    RequestType::of::<etcd::snapshot::backups::NewestBackup>(),
+    RequestType::of::<transfer::VerifyBackup>(),
+    RequestType::of::<transfer::ReadBackup>(),
+    RequestType::of::<transfer::WriteBackup>(),
+    RequestType::of::<transfer::CommitBackup>(),
+    RequestType::of::<preflight::hosts::ReadTools>(),
+    RequestType::of::<preflight::HostPreflightRequest>(),
+    RequestType::of::<host::node::look::HostProbeRequest>(),
+    RequestType::of::<host::detect::DetectInstallation>(),
+    RequestType::of::<host::identity::ReadIdentity>(),
+    RequestType::of::<host::actions::system_logs::SystemLogsRequest>(),
+    RequestType::of::<host::actions::reboot::RebootRequest>(),
+    RequestType::of::<host::storage::cleanup::RemoveRetainedFiles>(),
+    RequestType::of::<epoch::takeover::RaiseEpoch>(),
+    RequestType::of::<route::BeforeStateRequest>(),
+    RequestType::of::<route::ActRequest>(),
+    RequestType::of::<route::ProbeEffectRequest>(),
+];
+
+/// A [`HostRequest`] type in a form that can be listed.
+struct RequestType {
+    name: &'static str,
+    requirement: Requirement,
+    handle: fn(IncomingRequest<'_>) -> BoxFuture<'_, Result<Json, Failure>>,
+}
+
+impl RequestType {
+    const fn of<Q: HostRequest>() -> Self {
+        Self {
+            name: Q::NAME,
+            requirement: Q::REQUIREMENT,
+            handle: |incoming| Box::pin(handle_typed_request::<Q>(incoming)),
+        }
+    }
+}
+
+/// A request that an agent has received and not yet decoded.
+struct IncomingRequest<'a> {
+    cluster: &'a Cluster,
+    limits: Option<&'a HostAllowlists>,
+    frame: AgentRequestFrame,
+    stamp: Option<LeaderStamp>,
+    cancelled: CancellationToken,
+}
+
+/// The features of this program as an agent whose requirement is `selected`.
+fn select_features(selected: impl Fn(Requirement) -> bool) -> BTreeSet<String> {
+    let requests = REQUESTS.iter().map(|request| (request.name, request.requirement));
+    let requests = requests.chain([(epoch::EPOCH_REQUEST_NAME, Requirement::WithReplicas)]);
+    let actions = registry()
+        .actions()
+        .filter(|action| action.runs_on_member_host && selected(action.requirement));
+    requests
+        .filter(|(_, requirement)| selected(*requirement))
+        .map(|(name, _)| name.to_owned())
+        .chain(actions.flat_map(|action| features::action_features(&action.spec)))
+        .collect()
 }
 
 /// The features that this program advertises as an agent.
 pub(crate) fn supported_features() -> BTreeSet<String> {
-    macro_rules! names {
-        ($($request:ty),+) => { [$(<$request>::NAME.to_owned()),+] };
-    }
-    let catalogue = catalogue();
-    let is_on_host =
-        |name: &str| registry().get(name).is_some_and(super::action::Action::runs_on_member_host);
-    let actions = catalogue.values().filter(|spec| is_on_host(spec.name));
-    actions
-        .flat_map(features::action_features)
-        .chain(with_requests!(names))
-        .chain([epoch::EPOCH_REQUEST_NAME.to_owned()])
-        .collect()
+    select_features(|_| true)
 }
-
-/// The requests that an agent may lack without counting as outdated. Sending one to such an agent fails, and asks for
-/// an upgrade.
-const OPTIONAL_REQUESTS: [&str; 3] =
-    [ReadIdentity::NAME, SystemLogsRequest::NAME, RebootRequest::NAME];
 
 /// The features that this server requires of an agent.
 pub(crate) fn needed_features() -> BTreeSet<String> {
-    let mut features = supported_features();
-    features.retain(|feature| !OPTIONAL_REQUESTS.contains(&feature.as_str()));
-    features.retain(|feature| !OPTIONAL_ACTIONS.iter().any(|name| feature.starts_with(name)));
-    if epoch::leader().is_none() {
-        features.retain(|feature| {
-            ![epoch::EPOCH_REQUEST_NAME, RaiseEpoch::NAME].contains(&feature.as_str())
-        });
-    }
-    features
+    select_features(|requirement| match requirement {
+        Requirement::Always => true,
+        Requirement::WithReplicas => epoch::leader().is_some(),
+        Requirement::Never => false,
+    })
 }
 
 /// Handles a request on the agent's host. A mutating request is answered only after all of its work has ended, even if
 /// it is cancelled.
 pub async fn handle_request(
-    known: &LoadedAgentCluster,
+    loaded: &LoadedAgentCluster,
     limits: Option<&HostAllowlists>,
-    ask: AgentRequestFrame,
+    frame: AgentRequestFrame,
     cancelled: CancellationToken,
 ) -> Result<Json, Failure> {
-    let (ask, stamp) = if ask.question == epoch::EPOCH_REQUEST_NAME {
+    let (frame, stamp) = if frame.question == epoch::EPOCH_REQUEST_NAME {
         let StampedRequest { stamp, question, with } =
-            serde_json::from_value(ask.with).map_err(|error| {
+            serde_json::from_value(frame.with).map_err(|error| {
                 Failure::new(ErrorKind::Invalid, format!("malformed epoch: {error}"))
             })?;
-        (AgentRequestFrame { question, with, ..ask }, Some(stamp))
+        (AgentRequestFrame { question, with, ..frame }, Some(stamp))
     } else {
-        (ask, None)
+        (frame, None)
     };
-    macro_rules! answer {
-        ($($question:ty),+) => {
-            match ask.question.as_str() {
-                $(<$question>::NAME => handle_typed_request::<$question>(known, limits, ask.with, stamp, ask.limit, cancelled).await,)+
-                other => {
-                    let message = format!("this agent does not support the request {other:?}");
-                    Err(Failure::new(ErrorKind::Invalid, message))
-                }
-            }
-        };
-    }
-    with_requests!(answer)
+    let Some(request) = REQUESTS.iter().find(|request| request.name == frame.question) else {
+        let message = format!("this agent does not support the request {:?}", frame.question);
+        return Err(Failure::new(ErrorKind::Invalid, message));
+    };
+    let cluster = &loaded.cluster;
+    (request.handle)(IncomingRequest { cluster, limits, frame, stamp, cancelled }).await
 }
 
 async fn handle_typed_request<Q: HostRequest>(
-    known: &LoadedAgentCluster,
-    limits: Option<&HostAllowlists>,
-    with: Json,
-    stamp: Option<LeaderStamp>,
-    limit: Duration,
-    cancelled: CancellationToken,
+    incoming: IncomingRequest<'_>,
 ) -> Result<Json, Failure> {
-    let garbled = |error: serde_json::Error| {
+    let IncomingRequest { cluster, limits, frame, stamp, cancelled } = incoming;
+    let malformed = |error: serde_json::Error| {
         Failure::new(
             ErrorKind::Invalid,
             format!("malformed agent message for {}: {error}", Q::NAME),
         )
     };
-    let question: Q = serde_json::from_value(with).map_err(garbled)?;
-    let narrowed =
-        limits.map(|limits| enforce_host_limits(limits, &known.cluster, &question)).transpose()?;
-    let cluster = narrowed.as_ref().unwrap_or(&known.cluster);
-    let deadline = Deadline::after(limit).with_cancellation(cancelled);
+    let request: Q = serde_json::from_value(frame.with).map_err(malformed)?;
+    let narrowed = limits.map(|limits| limits.enforce(cluster, &request)).transpose()?;
+    let cluster = narrowed.as_ref().unwrap_or(cluster);
+    let deadline = Deadline::after(frame.limit).with_cancellation(cancelled);
     let _admission = match &stamp {
         Some(stamp) => tokio::select! {
             admission = record::admit_request(cluster, limits, stamp, Q::NAME) => Some(admission?),
@@ -174,7 +161,7 @@ async fn handle_typed_request<Q: HostRequest>(
         },
         None => None,
     };
-    let work = question.execute_locally(cluster, limit);
+    let work = request.execute_locally(cluster, frame.limit);
     let answer = if Q::HAS_SIDE_EFFECTS {
         deadline::run_effect(&deadline, work).await
     } else {
@@ -183,35 +170,16 @@ async fn handle_typed_request<Q: HostRequest>(
             cut_off = deadline.wait_for_expiry() => Err(cut_off),
         }
     };
-    serde_json::to_value(answer?).map_err(garbled)
-}
-
-/// Checks a request against the restrictions in the host's `agent.yaml`, and returns the cluster's inventory entry
-/// reduced to what they allow.
-fn enforce_host_limits<Q: HostRequest>(
-    limits: &HostAllowlists,
-    cluster: &Cluster,
-    question: &Q,
-) -> Result<Cluster, Failure> {
-    if Q::REBOOTS_HOST {
-        limits.check_reboot()?;
-    }
-    if let Some(services) = question.affected_services() {
-        let named =
-            services.iter().filter_map(|(host, name)| cluster.hosts.get(host)?.services.get(name));
-        named.into_iter().try_for_each(|service| limits.check_service(service))?;
-    } else {
-        limits.check_members(cluster, &question.affected_members())?;
-        question.programs_to_run().iter().try_for_each(|program| limits.check_program(program))?;
-        question.paths_to_use().iter().try_for_each(|path| limits.check_path(path))?;
-        question.etcd_flags_to_set().iter().try_for_each(|name| limits.check_etcd_flag(name))?;
-    }
-    Ok(limits.without_disallowed_services(cluster))
+    serde_json::to_value(answer?).map_err(malformed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        dispatch::route::ActRequest,
+        host::{actions::reboot::RebootRequest, remote::Access},
+    };
 
     #[test]
     fn older_agent_may_lack_reboot_requests() {
@@ -224,7 +192,12 @@ mod tests {
     #[test]
     fn older_agent_may_lack_certificate_actions() {
         let (supported, needed) = (supported_features(), needed_features());
-        for name in OPTIONAL_ACTIONS {
+        for name in [
+            "host.certificates.inspect",
+            "host.certificates.renew",
+            "host.service.await_ready",
+            "etcd.prune_backups",
+        ] {
             assert!(supported.contains(name), "{name}");
             assert!(!needed.iter().any(|feature| feature.starts_with(name)), "{name}");
         }
@@ -242,11 +215,10 @@ mod tests {
             let call = crate::testing::mk_call(action, &[("member", Value::str("m1"))]);
             let request = ActRequest::new(call, Value::Null, Vec::new());
             let check = |path: &str| {
-                let (paths, programs) = (vec![path.into()], request.programs_to_run());
+                let Access::Etcd { programs, .. } = request.access() else { panic!("{action}") };
+                let paths = vec![path.into()];
                 let limits = HostAllowlists { paths, programs, ..HostAllowlists::default() };
-                enforce_host_limits(&limits, &cluster, &request)
-                    .map(drop)
-                    .map_err(|error| error.kind)
+                limits.enforce(&cluster, &request).map(drop).map_err(|error| error.kind)
             };
             assert_eq!(check("/etc/kubernetes/manifests"), Err(ErrorKind::Denied));
             assert_eq!(check("/etc/kubernetes"), Ok(()));
@@ -261,7 +233,7 @@ mod tests {
         let request: RebootRequest = serde_json::from_value(request).unwrap();
         let check = |may_reboot| {
             let limits = HostAllowlists { may_reboot, ..HostAllowlists::default() };
-            enforce_host_limits(&limits, &cluster, &request).map(drop).map_err(|error| error.kind)
+            limits.enforce(&cluster, &request).map(drop).map_err(|error| error.kind)
         };
         assert_eq!((check(false), check(true)), (Err(ErrorKind::Denied), Ok(())));
     }

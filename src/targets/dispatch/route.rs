@@ -23,7 +23,8 @@ use crate::{
     },
     host::{
         remote::{
-            self, AgentRequestError, HostRequest, connect, remote_transport, request_on_host, send,
+            self, Access, AgentRequestError, HostRequest, connect, remote_transport,
+            request_on_host, send,
         },
         storage::lock,
     },
@@ -37,8 +38,7 @@ use quorate_domain::{
     inventory::Cluster,
     rules::{
         action::{
-            ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
-            OnResume,
+            Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus, OnResume,
         },
         expr::{Value, stored::exact},
     },
@@ -58,50 +58,42 @@ const RECONNECT_WINDOW: Duration = Duration::from_secs(20);
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Looks up a call's action. An unknown name means that another version of quorate made the plan.
-pub(crate) fn find_action(call: &Call) -> Result<&'static dyn Action, Failure> {
-    registry().get(&call.action).ok_or_else(|| unknown_action(call))
-}
-
-/// Looks up the spec of a call's action.
-pub(crate) fn find_spec(call: &Call) -> Result<&'static ActionSpec, Failure> {
-    registry().spec(&call.action).ok_or_else(|| unknown_action(call))
-}
-
-fn unknown_action(call: &Call) -> Failure {
-    Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action))
+pub(crate) fn find_action(call: &Call) -> Result<&'static Action, Failure> {
+    let unknown = || Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action));
+    registry().get(&call.action).ok_or_else(unknown)
 }
 
 /// Refuses to run an action on an agent if it is meant for the server, such as `http.request`. The restrictions in the
 /// host's `agent.yaml` do not cover such actions.
 fn require_host_action(call: &Call) -> Result<(), Failure> {
-    if find_action(call)?.runs_on_member_host() {
+    if find_action(call)?.runs_on_member_host {
         return Ok(());
     }
     Err(Failure::new(ErrorKind::Denied, format!("{} cannot run on an agent", call.action)))
 }
 
-/// The member that the call names, if any.
-fn named_members(call: &Call) -> Vec<MemberName> {
-    call.text("member").map(MemberName::from).into_iter().collect()
-}
-
-/// The host and non-etcd service that the call names, if the action declares a `service` argument. A call that names a
-/// service is exempt from the restrictions on members and programs in the host's `agent.yaml`. The declaration is
-/// therefore checked, so that a sender cannot evade them by adding `service` to any call.
-fn named_services(call: &Call) -> Option<Vec<(HostName, String)>> {
-    find_spec(call).ok()?.args.iter().find(|arg| arg.name == "service")?;
-    let (host, service) = (call.text("host")?, call.text("service")?);
-    Some(vec![(HostName::from(host), service.to_owned())])
-}
-
-/// The programs that the call names.
-fn named_programs(call: &Call) -> Vec<PathBuf> {
-    find_action(call).map_or_default(|action| action.named_programs(call))
+/// What a call needs from the host's `agent.yaml`. Paths and etcd flags count only if `is_acting`.
+fn call_access(call: &Call, is_acting: bool) -> Access {
+    let Ok(action) = find_action(call) else { return Access::ETCD };
+    // A call that names a service is exempt from the restrictions on members and programs. The declaration is therefore
+    // checked, so that a sender cannot evade them by adding `service` to any call.
+    if action.spec.args.iter().any(|arg| arg.name == "service")
+        && let (Some(host), Some(service)) = (call.text("host"), call.text("service"))
+    {
+        return Access::Service(host.into(), service.to_owned());
+    }
+    let (paths, flags) = if is_acting {
+        (action.named_paths.iter().map(PathBuf::from).collect(), (action.etcd_setting_names)(call))
+    } else {
+        (Vec::new(), Vec::new())
+    };
+    Access::Etcd { programs: (action.named_programs)(call), paths, flags }
 }
 
 /// The agent features that the call uses.
 fn required_features(call: &Call) -> Vec<String> {
-    let declared = find_spec(call).map(|spec| remote::features::call_features(spec, call));
+    let declared =
+        find_action(call).map(|action| remote::features::call_features(&action.spec, call));
     // An agent that predates pins would ignore them, and delete the pinned backups.
     let pins = call.args.contains_key("pins").then(|| PRUNE_BACKUPS.to_owned());
     declared.unwrap_or_default().into_iter().chain(pins).collect()
@@ -116,15 +108,11 @@ impl HostRequest for BeforeStateRequest {
     type Answer = LosslessValue;
 
     fn affected_members(&self) -> Vec<MemberName> {
-        named_members(&self.0)
+        self.0.member().into_iter().collect()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        named_services(&self.0)
-    }
-
-    fn programs_to_run(&self) -> Vec<PathBuf> {
-        named_programs(&self.0)
+    fn access(&self) -> Access {
+        call_access(&self.0, false)
     }
 
     fn required_features(&self) -> Vec<String> {
@@ -153,8 +141,8 @@ pub(crate) struct LosslessValue(#[serde(with = "exact")] Value);
 pub(crate) struct ActRequest(Call, LosslessValue, Vec<ForwardedToken>);
 
 impl ActRequest {
-    pub(crate) fn new(call: Call, before: Value, known: Vec<ForwardedToken>) -> Self {
-        Self(call, LosslessValue(before), known)
+    pub(crate) fn new(call: Call, before: Value, tokens: Vec<ForwardedToken>) -> Self {
+        Self(call, LosslessValue(before), tokens)
     }
 }
 
@@ -164,27 +152,15 @@ impl HostRequest for ActRequest {
     type Answer = CallSuccess;
 
     fn affected_members(&self) -> Vec<MemberName> {
-        named_members(&self.0)
+        self.0.member().into_iter().collect()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        named_services(&self.0)
-    }
-
-    fn programs_to_run(&self) -> Vec<PathBuf> {
-        named_programs(&self.0)
+    fn access(&self) -> Access {
+        call_access(&self.0, true)
     }
 
     fn required_features(&self) -> Vec<String> {
         required_features(&self.0)
-    }
-
-    fn paths_to_use(&self) -> Vec<PathBuf> {
-        find_action(&self.0).map_or_default(Action::named_paths)
-    }
-
-    fn etcd_flags_to_set(&self) -> Vec<String> {
-        find_action(&self.0).map_or_default(|action| action.etcd_setting_names(&self.0))
     }
 
     async fn execute_locally(
@@ -192,9 +168,9 @@ impl HostRequest for ActRequest {
         cluster: &Cluster,
         limit: Duration,
     ) -> Result<CallSuccess, Failure> {
-        let Self(call, before, known) = self;
+        let Self(call, before, tokens) = self;
         require_host_action(&call)?;
-        EtcdTokenCache::from_forwarded(known)
+        EtcdTokenCache::from_forwarded(tokens)
             .scope(act_locally(cluster, &call, &before.0, limit))
             .await
     }
@@ -204,21 +180,24 @@ impl HostRequest for ActRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ProbeEffectRequest(Call, LosslessValue, Vec<ForwardedToken>);
 
+impl ProbeEffectRequest {
+    fn new(on: ActionContext<'_>, before: &Value) -> Self {
+        let tokens = ForwardedToken::cached_for_cluster(on.cluster);
+        Self(on.call.clone(), LosslessValue(before.clone()), tokens)
+    }
+}
+
 impl HostRequest for ProbeEffectRequest {
     const NAME: &'static str = "probe";
     const HAS_SIDE_EFFECTS: bool = true;
     type Answer = InterruptedCallStatus;
 
     fn affected_members(&self) -> Vec<MemberName> {
-        named_members(&self.0)
+        self.0.member().into_iter().collect()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        named_services(&self.0)
-    }
-
-    fn programs_to_run(&self) -> Vec<PathBuf> {
-        named_programs(&self.0)
+    fn access(&self) -> Access {
+        call_access(&self.0, false)
     }
 
     fn required_features(&self) -> Vec<String> {
@@ -230,20 +209,20 @@ impl HostRequest for ProbeEffectRequest {
         cluster: &Cluster,
         _: Duration,
     ) -> Result<InterruptedCallStatus, Failure> {
-        let Self(call, before, known) = self;
+        let Self(call, before, tokens) = self;
         require_host_action(&call)?;
-        EtcdTokenCache::from_forwarded(known).scope(probe_locally(cluster, &call, &before.0)).await
+        EtcdTokenCache::from_forwarded(tokens).scope(probe_locally(cluster, &call, &before.0)).await
     }
 }
 
 /// Takes the action's host lock for the current effect.
 async fn acquire_host_lock(
     on: ActionContext<'_>,
-    action: &dyn Action,
-    patience: Duration,
+    action: &Action,
+    max_wait: Duration,
 ) -> Result<(), Failure> {
-    if let Some(path) = action.lock_path(on)? {
-        deadline::set_effect_lock(lock::acquire(&path, patience).await?);
+    if let Some(path) = (action.lock_path)(on)? {
+        deadline::set_effect_lock(lock::acquire(&path, max_wait).await?);
     }
     Ok(())
 }
@@ -274,11 +253,11 @@ async fn probe_locally(
 /// The host on which the call must run, if it is remote. Fails if the platform lacks a capability that the call needs.
 fn remote_host(on: ActionContext<'_>) -> Result<Option<&HostName>, Failure> {
     let action = find_action(on.call)?;
-    if let Some(why) = on.cluster.etcd.why_incapable(action.spec().capabilities) {
+    if let Some(why) = on.cluster.etcd.why_incapable(action.spec.capabilities) {
         let message = format!("{} {why}", on.call.action);
         return Err(Failure::new(ErrorKind::Invalid, message).before_any_change());
     }
-    if !action.runs_on_member_host() {
+    if !action.runs_on_member_host {
         return Ok(None);
     }
     let host = on.host()?;
@@ -291,14 +270,14 @@ async fn reopen_pod_volume(on: ActionContext<'_>) -> Result<Option<CallSuccess>,
     let action = find_action(on.call)?;
     // Skip read-only actions: they are also called while a run is being planned, which must not create a helper pod.
     if on.cluster.hosting.is_none()
-        || action.spec().changes == ChangeScope::Nothing
+        || action.spec.changes == ChangeScope::Nothing
         || Box::pin(volume::ensure_target_helper_pod(on)).await?
     {
         return Ok(None);
     }
     let message = format!("{} has no volume. Check its PersistentVolumeClaim.", on.member()?.name);
     let none = || Failure::new(ErrorKind::NotFound, message).before_any_change();
-    action.result_without_volume().map(Some).ok_or_else(none)
+    action.result_without_volume.clone().map(Some).ok_or_else(none)
 }
 
 /// Reads the state that the action is about to change, locally or on its host.
@@ -312,9 +291,8 @@ pub(crate) async fn read_before_state(cluster: &Cluster, call: &Call) -> Result<
     }
     let began = Instant::now();
     loop {
-        let question =
-            BeforeStateRequest(call.clone(), ForwardedToken::cached_for_cluster(cluster));
-        match remote::try_request_on_host(cluster, host, question, REMOTE_READ_TIMEOUT).await {
+        let request = BeforeStateRequest(call.clone(), ForwardedToken::cached_for_cluster(cluster));
+        match remote::try_request_on_host(cluster, host, request, REMOTE_READ_TIMEOUT).await {
             Err(AgentRequestError::Unasked(why))
                 if why.may_be_transient() && began.elapsed() < RECONNECT_WINDOW =>
             {
@@ -348,18 +326,18 @@ pub(crate) async fn perform_call(
     if let Some(done) = reopen_pod_volume(on).await? {
         return Ok(done);
     }
-    let (_, on_resume) = find_spec(call)?.scope_and_resume_policy(|name| call.text(name));
+    let (_, on_resume) = find_action(call)?.spec.scope_and_resume_policy(|name| call.text(name));
     let may_repeat = on_resume == OnResume::Rerun;
     // One `RunningWorkGuard` for each attempt whose connection broke. Such an attempt may continue on the host, so it
     // counts as still running until the outcome is known.
     let mut lost = Vec::new();
     let result = loop {
-        let question = ActRequest::new(
+        let request = ActRequest::new(
             call.clone(),
             before.clone(),
             ForwardedToken::cached_for_cluster(cluster),
         );
-        match send_before_deadline(cluster, host, &question, deadline).await {
+        match send_before_deadline(cluster, host, &request, deadline).await {
             Err(AgentRequestError::Lost(why, under_way)) => {
                 lost.push(under_way);
                 if !may_repeat {
@@ -408,18 +386,15 @@ pub(crate) async fn probe_call_effect(
     call: &Call,
     before: &Value,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let Some(host) = remote_host(ActionContext { cluster, call })? else {
+    let on = ActionContext { cluster, call };
+    let Some(host) = remote_host(on)? else {
         return probe_locally(cluster, call, before).await;
     };
-    if let Some(done) = reopen_pod_volume(ActionContext { cluster, call }).await? {
+    if let Some(done) = reopen_pod_volume(on).await? {
         return Ok(InterruptedCallStatus::Done(done));
     }
-    let question = ProbeEffectRequest(
-        call.clone(),
-        LosslessValue(before.clone()),
-        ForwardedToken::cached_for_cluster(cluster),
-    );
-    request_on_host(cluster, host, question, lock::LOCK_WAIT_TIMEOUT + REMOTE_READ_TIMEOUT).await
+    let request = ProbeEffectRequest::new(on, before);
+    request_on_host(cluster, host, request, lock::LOCK_WAIT_TIMEOUT + REMOTE_READ_TIMEOUT).await
 }
 
 /// Finds the outcome of an action that is unsafe to repeat and whose answer was lost, by probing its host as soon as it
@@ -433,13 +408,9 @@ async fn recover_lost_outcome(
 ) -> Result<CallSuccess, Failure> {
     let (name, mut why, mut was_lost) = (&on.call.action, lost.message, false);
     while deadline.remaining() > RECONNECT_DELAY + DEADLINE_MARGIN {
-        let question = ProbeEffectRequest(
-            on.call.clone(),
-            LosslessValue(before.clone()),
-            ForwardedToken::cached_for_cluster(on.cluster),
-        );
+        let request = ProbeEffectRequest::new(on, before);
         let left = deadline.remaining().saturating_sub(DEADLINE_MARGIN);
-        let Ok(answer) = timeout(left, send(on.cluster, host, &question, left)).await else {
+        let Ok(answer) = timeout(left, send(on.cluster, host, &request, left)).await else {
             break;
         };
         match answer {

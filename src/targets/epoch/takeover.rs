@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
 use super::{LeaderStamp, ShardLeader, leader, record};
-use crate::host::remote::{HostRequest, request_on_host};
+use crate::host::remote::{HostRequest, Requirement, request_on_host};
 use quorate_domain::{
     base::id::{ClusterName, MemberName},
     etcd::health::preflight::{Capability, Finding},
@@ -26,6 +26,7 @@ pub(crate) struct RaiseEpoch(LeaderStamp);
 
 impl HostRequest for RaiseEpoch {
     const NAME: &'static str = "raise_epoch";
+    const REQUIREMENT: Requirement = Requirement::WithReplicas;
     type Answer = Result<u64, String>;
 
     fn affected_members(&self) -> Vec<MemberName> {

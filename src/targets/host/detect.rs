@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     connections::port,
     process::{self, member_flags},
-    remote::{HostRequest, request_on_host},
+    remote::{HostRequest, Requirement, request_on_host},
     storage::files::run_blocking,
 };
 use crate::{
@@ -59,6 +59,8 @@ pub(crate) struct DetectInstallation {
 
 impl HostRequest for DetectInstallation {
     const NAME: &'static str = "detect";
+    /// Only `quorate init` sends it.
+    const REQUIREMENT: Requirement = Requirement::Never;
     type Answer = MemberInstallation;
 
     fn affected_members(&self) -> Vec<MemberName> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{fs, time::timeout};
 use uuid::Uuid;
 
-use super::remote::{self, HostRequest};
+use super::remote::{self, Access, HostRequest, Requirement};
 use quorate_domain::{
     base::{
         id::{HostName, MemberName},
@@ -34,14 +34,15 @@ pub(crate) struct HostIds {
 
 impl HostRequest for ReadIdentity {
     const NAME: &'static str = "identity";
+    const REQUIREMENT: Requirement = Requirement::Never;
     type Answer = HostIds;
 
     fn affected_members(&self) -> Vec<MemberName> {
         Vec::new()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        Some(Vec::new())
+    fn access(&self) -> Access {
+        Access::Nothing
     }
 
     async fn execute_locally(self, _: &Cluster, _: Duration) -> Result<HostIds, Failure> {

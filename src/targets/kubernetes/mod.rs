@@ -56,20 +56,10 @@ use quorate_domain::{
 
 /// The permissions that quorate needs whatever the playbooks are, for probes and events.
 pub const BASE_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "list", "watch"] },
-    RequiredRbacRule { group: "", resource: "namespaces", name: None, verbs: &["get"] },
-    RequiredRbacRule {
-        group: "coordination.k8s.io",
-        resource: "leases",
-        name: None,
-        verbs: &["list"],
-    },
-    RequiredRbacRule {
-        group: "events.k8s.io",
-        resource: "events",
-        name: None,
-        verbs: &["get", "create", "patch"],
-    },
+    RequiredRbacRule::new("", "nodes", &["get", "list", "watch"]),
+    RequiredRbacRule::new("", "namespaces", &["get"]),
+    RequiredRbacRule::new("coordination.k8s.io", "leases", &["list"]),
+    RequiredRbacRule::new("events.k8s.io", "events", &["get", "create", "patch"]),
 ];
 
 /// Publishes a notice as a Kubernetes event. Failures are only logged.

@@ -35,8 +35,8 @@ impl ActionSpec {
 
     /// Sets the Kubernetes permissions that the action may need.
     #[must_use]
-    pub fn needs_permissions(self, verbs: &'static [RequiredRbacRule]) -> Self {
-        Self { permissions: verbs, ..self }
+    pub fn needs_permissions(self, rules: &[RequiredRbacRule]) -> Self {
+        Self { permissions: rules.to_vec(), ..self }
     }
 
     /// Sets the capabilities that the etcd members' platform must have. An action that uses only etcd's API needs none.
@@ -90,8 +90,8 @@ impl ActionSpec {
 
     /// Sets the Kubernetes permissions with which the action gives better results.
     #[must_use]
-    pub fn may_use_permissions(self, optional_verbs: &'static [RequiredRbacRule]) -> Self {
-        Self { optional_verbs, ..self }
+    pub fn may_use_permissions(self, rules: &[RequiredRbacRule]) -> Self {
+        Self { optional_verbs: rules.to_vec(), ..self }
     }
 
     /// Names the output field that holds the size of a member's data, in bytes.

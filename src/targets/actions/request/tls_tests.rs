@@ -14,11 +14,8 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{
-    HttpRequestAction,
-    tests::{GENEROUS_TIMEOUT, http_request_call, run_call, sample_cluster},
-};
-use crate::{cluster::create_target, dispatch::action::Action as _};
+use super::tests::{GENEROUS_TIMEOUT, http_request_call, run_call, sample_cluster};
+use crate::cluster::create_target;
 use quorate_domain::rules::{
     action::{Call, ErrorKind},
     expr::Value,
@@ -99,7 +96,7 @@ async fn client_certificate_gets_json_reply() {
     let call = call_with_files(&url, dir.path(), ["server-ca.crt", "client.crt", "client.key"]);
     let stored = run_call(&call, GENEROUS_TIMEOUT).await.unwrap().output.to_json();
     assert_eq!(stored, serde_json::json!({"code": 200, "body": "{\"id\": 7}"}));
-    let output = ActionTraits::from(&HttpRequestAction.spec()).decode_output(&stored);
+    let output = ActionTraits::from(&super::action().spec).decode_output(&stored);
     assert_eq!(output.unwrap().to_json()["json"]["id"], 7);
     let shown = create_target(sample_cluster().into()).commands(&call).remove(0).text;
     assert!(["--cacert ", "--cert ", "--key "].iter().all(|flag| shown.contains(flag)), "{shown}");

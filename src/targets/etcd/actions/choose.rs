@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use etcd_client::CompactionOptions;
 use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
@@ -54,49 +53,35 @@ use quorate_domain::{
     },
     inventory::{Cluster, Member},
     rules::{
-        action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-        },
+        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.choose_survivor` action.
-#[derive(Debug)]
-pub(super) struct ChooseSurvivor;
-
-#[async_trait]
-impl Action for ChooseSurvivor {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.choose_survivor",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
-             highest revision.",
-        )
-        .with_args(vec![
-            required_arg(
-                "among",
-                ArgType::Any,
-                "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
-                 `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
-            ),
-            optional_arg(
-                "unread",
-                ArgType::Any,
-                "A map from each member whose data could not be read to the reason. These members are skipped and \
-                 reported. A list of maps is read as for `among`.",
-            ),
-        ])
-        .with_output(output_type())
-        .chooses_survivor()
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        choose_survivor(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.choose_survivor",
+        "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
+         highest revision.",
+    )
+    .with_args(vec![
+        required_arg(
+            "among",
+            ArgType::Any,
+            "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
+             `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
+        ),
+        optional_arg(
+            "unread",
+            ArgType::Any,
+            "A map from each member whose data could not be read to the reason. These members are skipped and \
+             reported. A list of maps is read as for `among`.",
+        ),
+    ])
+    .with_output(output_type())
+    .chooses_survivor()
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, choose_survivor)
 }
 
 fn output_type() -> Type {

@@ -15,8 +15,6 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, done_without_output, member_arg},
     etcd::{
@@ -39,46 +37,31 @@ use quorate_domain::{
     etcd::probe::evidence::{ListedMember, MemberStatus},
     inventory::{Cluster, platform::PlatformCapability},
     rules::{
-        action::{ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, Call, CallSuccess, ErrorKind, Failure},
         expr::Value,
     },
 };
 
-/// The `etcd.may_force` action.
-#[derive(Debug)]
-pub(super) struct CheckMayForce;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.may_force",
+        "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
+         itself is started with that flag.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()]);
+    Action::new(spec, check_may_force).on_host()
+}
 
-#[async_trait]
-impl Action for CheckMayForce {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.may_force",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
-             itself is started with that flag.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        etcdutl::ensure_force_allowed(on.cluster).await?;
-        let process =
-            service::running_process(on.member()?, etcdutl::VERSION_QUERY_TIMEOUT).await?;
-        let forces = match process {
-            Some(process) => {
-                run_blocking(move |_| Ok(flag::with_force_source(process).forces)).await?
-            }
-            None => None,
-        };
-        reject_force_new_cluster_flag(on.call, forces)?;
-        Ok(done_without_output(false))
-    }
+async fn check_may_force(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    etcdutl::ensure_force_allowed(on.cluster).await?;
+    let process = service::running_process(on.member()?, etcdutl::VERSION_QUERY_TIMEOUT).await?;
+    let forces = match process {
+        Some(process) => run_blocking(move |_| Ok(flag::with_force_source(process).forces)).await?,
+        None => None,
+    };
+    reject_force_new_cluster_flag(on.call, forces)?;
+    Ok(done_without_output(false))
 }
 
 /// Refuses a member whose own service starts it with `--force-new-cluster`, because each start would remove the members

@@ -7,7 +7,6 @@ mod learner;
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
@@ -38,159 +37,135 @@ use quorate_domain::{
     },
 };
 
-/// The `etcd.member_add_learner` action.
-#[derive(Debug)]
-pub(super) struct AddLearner;
+pub(super) fn add_learner_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.member_add_learner",
+        ChangeScope::Membership,
+        OnResume::Probe,
+        "Adds the member to the cluster as a learner. It does not vote until it is promoted.",
+    )
+    .with_args(vec![member_arg(), peers_arg()])
+    .with_output(Type::record([("id", ETCD_ID_TYPE), ("initial_cluster", Type::Str)]))
+    .undone_by("etcd.member_remove")
+    .with_role(Role::AddLearner);
+    Action::new(spec, add_learner)
+        .with_before_state(read_before_add_learner)
+        .with_probe(probe_add_learner_effect)
+        .with_commands(add_learner_commands)
+}
 
-#[async_trait]
-impl Action for AddLearner {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.member_add_learner",
-            ChangeScope::Membership,
-            OnResume::Probe,
-            "Adds the member to the cluster as a learner. It does not vote until it is promoted.",
-        )
-        .with_args(vec![member_arg(), peers_arg()])
-        .with_output(Type::record([("id", ETCD_ID_TYPE), ("initial_cluster", Type::Str)]))
-        .undone_by("etcd.member_remove")
-        .with_role(Role::AddLearner)
-    }
+async fn read_before_add_learner(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let own = on.member()?;
+    Ok(ClusterMemberList::read(on)
+        .await?
+        .before_reading(|names, listed| names.name_or_peer_url(listed) == own.name))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let own = on.member()?;
-        Ok(ClusterMemberList::read(on)
-            .await?
-            .before_reading(|names, listed| names.name_or_peer_url(listed) == own.name))
+async fn probe_add_learner_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let own = on.member()?;
+    let list = ClusterMemberList::read(on).await?;
+    let is_added =
+        |one: &&ListedMember| one.learner && list.names.name_or_peer_url(one) == own.name;
+    if let Some(added) = list.members.iter().find(is_added) {
+        learner::await_learner_listed(on.cluster, &list.names, &list.members, added.id).await;
     }
+    Ok(list.probe_change(before, || probe_add_learner(own, before, &list)))
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        add_learner(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let own = on.member()?;
-        let list = ClusterMemberList::read(on).await?;
-        let is_added =
-            |one: &&ListedMember| one.learner && list.names.name_or_peer_url(one) == own.name;
-        if let Some(added) = list.members.iter().find(is_added) {
-            learner::await_learner_listed(on.cluster, &list.names, &list.members, added.id).await;
-        }
-        Ok(list.probe_change(before, || probe_add_learner(own, before, &list)))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        let urls = peer_urls_for(on, member).join(",");
-        vec![format!("etcdctl member add {} --learner --peer-urls={urls}", member.name)]
-    }
+fn add_learner_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    let urls = peer_urls_for(on, member).join(",");
+    vec![format!("etcdctl member add {} --learner --peer-urls={urls}", member.name)]
 }
 
 fn id_argument() -> Vec<quorate_domain::rules::action::ArgSpec> {
     vec![required_arg("id", ArgType::Id, "The etcd member ID.")]
 }
 
-/// The `etcd.member_promote` action.
-#[derive(Debug)]
-pub(super) struct PromoteLearner;
+pub(super) fn promote_learner_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.member_promote",
+        ChangeScope::Membership,
+        OnResume::Probe,
+        "Promotes a learner to voter. Refuses a learner that is unresponsive, or that lacks writes its WAL \
+         shows as applied. `voters` is the number of voters after the promotion.",
+    )
+    .with_args(id_argument())
+    .with_output(Type::record([("voters", Type::Int)]))
+    .promotes_learner()
+    .undone_by("etcd.member_remove")
+    .with_role(Role::Promote);
+    Action::new(spec, promote_learner)
+        .with_before_state(read_before_promote_learner)
+        .with_probe(probe_promote_learner_effect)
+        .with_commands(|on| {
+            vec![format!("etcdctl member promote {}", on.call.text("id").unwrap_or("<id>"))]
+        })
+}
 
-#[async_trait]
-impl Action for PromoteLearner {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.member_promote",
-            ChangeScope::Membership,
-            OnResume::Probe,
-            "Promotes a learner to voter. Refuses a learner that is unresponsive, or that lacks writes its WAL \
-             shows as applied. `voters` is the number of voters after the promotion.",
-        )
-        .with_args(id_argument())
-        .with_output(Type::record([("voters", Type::Int)]))
-        .promotes_learner()
-        .undone_by("etcd.member_remove")
-        .with_role(Role::Promote)
-    }
+async fn read_before_promote_learner(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let id = member_id_from_call(on.call)?;
+    Ok(ClusterMemberList::read_for_promotion(on, id)
+        .await?
+        .before_reading(|_, listed| listed.id == id))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let id = member_id_from_call(on.call)?;
-        Ok(ClusterMemberList::read_for_promotion(on, id)
-            .await?
-            .before_reading(|_, listed| listed.id == id))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let id = member_id_from_call(on.call)?;
-        match promote(on, id, before).await {
-            Err(failure) => {
-                let list = ClusterMemberList::read_without_quorum(on, id, failure).await?;
-                Ok(promote_output(id, &list.members, was_learner(before)))
-            }
-            done => done,
+async fn promote_learner(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let id = member_id_from_call(on.call)?;
+    match promote(on, id, before).await {
+        Err(failure) => {
+            let list = ClusterMemberList::read_without_quorum(on, id, failure).await?;
+            Ok(promote_output(id, &list.members, was_learner(before)))
         }
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let id = member_id_from_call(on.call)?;
-        let list = ClusterMemberList::read_for_promotion(on, id).await?;
-        Ok(list.probe_change(before, || probe_promote(id, before, &list)))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format!("etcdctl member promote {}", on.call.text("id").unwrap_or("<id>"))]
+        done => done,
     }
 }
 
-/// The `etcd.member_remove` action.
-#[derive(Debug)]
-pub(super) struct RemoveMember;
+async fn probe_promote_learner_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let id = member_id_from_call(on.call)?;
+    let list = ClusterMemberList::read_for_promotion(on, id).await?;
+    Ok(list.probe_change(before, || probe_promote(id, before, &list)))
+}
 
 const LIVE_ARG_HELP: &str = "How to treat a voter that follows the leader: `remove` (default) or `refuse`. Checked on every attempt.";
 
-#[async_trait]
-impl Action for RemoveMember {
-    fn spec(&self) -> ActionSpec {
-        let live = ArgType::Word(&["remove", "refuse"]);
-        ActionSpec::new(
-            "etcd.member_remove",
-            ChangeScope::Membership,
-            OnResume::Probe,
-            "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
-        )
-        .with_args([id_argument(), vec![optional_arg("live", live, LIVE_ARG_HELP)]].concat())
-        .cannot_be_undone()
-        .with_role(Role::RemoveMember)
-    }
+pub(super) fn remove_member_action() -> Action {
+    let live = ArgType::Word(&["remove", "refuse"]);
+    let spec = ActionSpec::new(
+        "etcd.member_remove",
+        ChangeScope::Membership,
+        OnResume::Probe,
+        "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
+    )
+    .with_args([id_argument(), vec![optional_arg("live", live, LIVE_ARG_HELP)]].concat())
+    .cannot_be_undone()
+    .with_role(Role::RemoveMember);
+    Action::new(spec, remove)
+        .with_before_state(read_before_remove_member)
+        .with_probe(probe_remove_member_effect)
+        .with_commands(|on| {
+            vec![format!("etcdctl member remove {}", on.call.text("id").unwrap_or("<id>"))]
+        })
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let id = member_id_from_call(on.call)?;
-        Ok(ClusterMemberList::read(on).await?.before_reading(|_, listed| listed.id == id))
-    }
+async fn read_before_remove_member(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let id = member_id_from_call(on.call)?;
+    Ok(ClusterMemberList::read(on).await?.before_reading(|_, listed| listed.id == id))
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        remove(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let id = member_id_from_call(on.call)?;
-        let list = ClusterMemberList::read(on).await?;
-        Ok(list.probe_change(before, || probe_remove(id, before, &list)))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format!("etcdctl member remove {}", on.call.text("id").unwrap_or("<id>"))]
-    }
+async fn probe_remove_member_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let id = member_id_from_call(on.call)?;
+    let list = ClusterMemberList::read(on).await?;
+    Ok(list.probe_change(before, || probe_remove(id, before, &list)))
 }
 
 /// Connects to the leader or a voter. Also registers the URLs in the call's `peers` argument, so that the member being

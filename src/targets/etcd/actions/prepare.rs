@@ -9,7 +9,6 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, time::Duration};
 
-use async_trait::async_trait;
 use serde_json::json;
 
 use super::{
@@ -52,59 +51,44 @@ fn prepared_file_path(places: &MemberRunPaths, kind: &str) -> PathBuf {
     places.run_dir(&format!("{PREPARED_DIR_NAME}.{kind}"))
 }
 
-/// The `etcd.prepare_restore` action.
-#[derive(Debug)]
-pub(super) struct PrepareRestore;
-
-#[async_trait]
-impl Action for PrepareRestore {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.prepare_restore",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Starts restoring a snapshot in the background at low priority, if that leaves `etcd.backups.min_free` available. A later `etcd.restore` with the same arguments uses the result. It never fails a run.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg(), snapshot_arg(), bump_arg(), peers_arg()])
-        .with_output(Type::record([("started", Type::Bool)]))
-        .undone_by("etcd.discard_prepared")
-        .leaves_files(RetainedFileKind::Data)
-        .affects_only_notifications()
-        .with_role(Role::PrepareRestore)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let started = start_background_restore(on).await?;
-        Ok(CallSuccess {
-            output: Value::map([("started", Value::Bool(started))]),
-            changed: started,
-        })
-    }
+pub(super) fn prepare_restore_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.prepare_restore",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Starts restoring a snapshot in the background at low priority, if that leaves `etcd.backups.min_free` available. A later `etcd.restore` with the same arguments uses the result. It never fails a run.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg(), snapshot_arg(), bump_arg(), peers_arg()])
+    .with_output(Type::record([("started", Type::Bool)]))
+    .undone_by("etcd.discard_prepared")
+    .leaves_files(RetainedFileKind::Data)
+    .affects_only_notifications()
+    .with_role(Role::PrepareRestore);
+    Action::new(spec, prepare_restore)
 }
 
-/// The `etcd.discard_prepared` action.
-#[derive(Debug)]
-pub(super) struct DiscardPreparedRestore;
+async fn prepare_restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let started = start_background_restore(on).await?;
+    Ok(CallSuccess { output: Value::map([("started", Value::Bool(started))]), changed: started })
+}
 
-#[async_trait]
-impl Action for DiscardPreparedRestore {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.discard_prepared",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Stops the work of `etcd.prepare_restore` and removes its files, unless a restore has used them. It never fails a run.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .affects_only_notifications()
-    }
+pub(super) fn discard_prepared_restore_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.discard_prepared",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Stops the work of `etcd.prepare_restore` and removes its files, unless a restore has used them. It never fails a run.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .affects_only_notifications();
+    Action::new(spec, discard)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let changed = discard_prepared_restore(&on.data_paths()?).await?;
-        Ok(CallSuccess { output: Value::map::<&str>([]), changed })
-    }
+async fn discard(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let changed = discard_prepared_restore(&on.data_paths()?).await?;
+    Ok(CallSuccess { output: Value::map::<&str>([]), changed })
 }
 
 /// Starts the background restore, unless disk space is short.

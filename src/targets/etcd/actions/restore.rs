@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{force, peer_urls_for, peers_arg, prepare};
@@ -38,69 +37,59 @@ use quorate_domain::{
     },
 };
 
-/// The `etcd.restore` action.
-#[derive(Debug)]
-pub(super) struct RestoreSnapshot;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.restore",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
+         The cluster token is the run ID.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        snapshot_arg(),
+        required_arg("to", ArgType::Place, "The destination. Must be `new`."),
+        bump_arg(),
+        peers_arg(),
+        optional_arg(
+            "by",
+            ArgType::Word(&["snapshot", "force"]),
+            "`snapshot` (default) restores the snapshot with new cluster and member IDs. `force` runs \
+             --force-new-cluster on the member's own data, which keeps its IDs and its revision.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("path", Type::Str),
+        ("member_id", ETCD_ID_TYPE),
+        ("cluster_id", ETCD_ID_TYPE),
+        ("revision", Type::Int),
+    ]))
+    .builds_new_cluster()
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .leaves_files(RetainedFileKind::Data)
+    .with_role(Role::Restore);
+    Action::new(spec, restore).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for RestoreSnapshot {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.restore",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
-             The cluster token is the run ID.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            snapshot_arg(),
-            required_arg("to", ArgType::Place, "The destination. Must be `new`."),
-            bump_arg(),
-            peers_arg(),
-            optional_arg(
-                "by",
-                ArgType::Word(&["snapshot", "force"]),
-                "`snapshot` (default) restores the snapshot with new cluster and member IDs. `force` runs \
-                 --force-new-cluster on the member's own data, which keeps its IDs and its revision.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("path", Type::Str),
-            ("member_id", ETCD_ID_TYPE),
-            ("cluster_id", ETCD_ID_TYPE),
-            ("revision", Type::Int),
-        ]))
-        .builds_new_cluster()
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .leaves_files(RetainedFileKind::Data)
-        .with_role(Role::Restore)
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    if is_forced(on) {
+        return force::equivalent_commands(on.cluster, &places);
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        restore(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
-        if is_forced(on) {
-            return force::equivalent_commands(on.cluster, &places);
-        }
-        let snapshot = places.snapshot();
-        let (data, wal) = (places.run_dir("new"), places.separate_wal_in_run_dir("new"));
-        let token = on.call.run.to_string();
-        let restore = EtcdutlRestoreParams {
-            snapshot: &snapshot,
-            name: member.name.as_str(),
-            peers: &peer_urls_for(on, member),
-            token: &token,
-            data: &data,
-            wal: wal.as_deref(),
-            bump: on.call.int("bump"),
-        };
-        vec![format!("{} {}", on.cluster.etcd.tools.etcdutl.display(), restore.to_args().join(" "))]
-    }
+    let snapshot = places.snapshot();
+    let (data, wal) = (places.run_dir("new"), places.separate_wal_in_run_dir("new"));
+    let token = on.call.run.to_string();
+    let restore = EtcdutlRestoreParams {
+        snapshot: &snapshot,
+        name: member.name.as_str(),
+        peers: &peer_urls_for(on, member),
+        token: &token,
+        data: &data,
+        wal: wal.as_deref(),
+        bump: on.call.int("bump"),
+    };
+    vec![format!("{} {}", on.cluster.etcd.tools.etcdutl.display(), restore.to_args().join(" "))]
 }
 
 pub(super) fn snapshot_arg() -> ArgSpec {

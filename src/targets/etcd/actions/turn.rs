@@ -2,62 +2,49 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
-
 use crate::dispatch::action::{
     Action, ActionContext, done_without_output, member_arg, required_arg,
 };
 use quorate_domain::{
     etcd::recovery::election::{Election, LogEnd, StartRefusal},
     rules::{
-        action::{
-            ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-            OnResume,
-        },
+        action::{ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ErrorKind, Failure},
         expr::Value,
     },
 };
 
-/// The `etcd.may_start` action.
-#[derive(Debug)]
-pub(super) struct MayStart;
+pub(super) fn action() -> Action {
+    let names = |name, help| required_arg(name, ArgType::list(ArgType::Text), help);
+    let spec = ActionSpec::read_only(
+        "etcd.may_start",
+        "Fails if starting the member would give a quorum to voters that lack another voter's writes. The \
+         error is `not_in_sync` if the members started before it can elect a leader, and `conflict` otherwise.",
+    )
+    .with_args(vec![
+        member_arg(),
+        names("voters", "All voters."),
+        required_arg("logs", ArgType::Any, "Each member's `etcd.log` output, under the key `log`."),
+        names("running", "The voters that may be running."),
+        names("serving", "The running voters that respond."),
+        ArgSpec {
+            required: false,
+            ..names(
+                "hanging",
+                "The running voters that are hung, according to their hosts.",
+            )
+        },
+        names(
+            "down",
+            "The voters to start. The one with the most recent WAL starts first.",
+        ),
+        names("whole", "The voters that have every write known to be acknowledged."),
+        names("heeded", "The voters that may have further writes, which an election must not discard."),
+    ]);
+    Action::new(spec, may_start)
+}
 
-#[async_trait]
-impl Action for MayStart {
-    fn spec(&self) -> ActionSpec {
-        let names = |name, help| required_arg(name, ArgType::List(Box::new(ArgType::Text)), help);
-        ActionSpec::new(
-            "etcd.may_start",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Fails if starting the member would give a quorum to voters that lack another voter's writes. The \
-             error is `not_in_sync` if the members started before it can elect a leader, and `conflict` otherwise.",
-        )
-        .with_args(vec![
-            member_arg(),
-            names("voters", "All voters."),
-            required_arg("logs", ArgType::Any, "Each member's `etcd.log` output, under the key `log`."),
-            names("running", "The voters that may be running."),
-            names("serving", "The running voters that respond."),
-            ArgSpec {
-                required: false,
-                ..names(
-                    "hanging",
-                    "The running voters that are hung, according to their hosts.",
-                )
-            },
-            names(
-                "down",
-                "The voters to start. The one with the most recent WAL starts first.",
-            ),
-            names("whole", "The voters that have every write known to be acknowledged."),
-            names("heeded", "The voters that may have further writes, which an election must not discard."),
-        ])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        evaluate_may_start(on.call)
-    }
+async fn may_start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    evaluate_may_start(on.call)
 }
 
 /// Evaluates `etcd.may_start` from the call's arguments alone, without I/O.

@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
 use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
@@ -44,34 +43,21 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the other members may be without a leader during a defragmentation. This is far longer than an election.
 const MAX_LEADERLESS_TIME: Duration = Duration::from_secs(20);
 
-/// The `etcd.compact` action.
-#[derive(Debug)]
-pub(super) struct CompactHistory;
-
-#[async_trait]
-impl Action for CompactHistory {
-    fn spec(&self) -> ActionSpec {
-        let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
-            to 0.";
-        ActionSpec::new(
-            "etcd.compact",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
-             finish.",
-        )
-        .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
-        .with_output(Type::record([("revision", Type::Int)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compact(on).await
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        vec!["etcdctl compact --physical <revision>".into()]
-    }
+pub(super) fn compact_history_action() -> Action {
+    let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
+        to 0.";
+    let spec = ActionSpec::new(
+        "etcd.compact",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
+         finish.",
+    )
+    .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
+    .with_output(Type::record([("revision", Type::Int)]))
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, compact)
+        .with_commands(|_| vec!["etcdctl compact --physical <revision>".into()])
 }
 
 async fn compact(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
@@ -120,60 +106,53 @@ async fn wait_for_compaction(api: &mut EtcdConnection, revision: i64) -> Result<
     }
 }
 
-/// The `etcd.defragment` action.
-#[derive(Debug)]
-pub(super) struct Defragment;
+pub(super) fn defragment_action() -> Action {
+    let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
+    let spec = ActionSpec::new(
+        "etcd.defragment",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Waits for the member to catch up, then defragments its database to release free space. The member \
+         does not respond during defragmentation.",
+    )
+    .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
+    .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
+    .with_role(Role::Defragment)
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, defragment).with_commands(defragment_commands)
+}
 
-#[async_trait]
-impl Action for Defragment {
-    fn spec(&self) -> ActionSpec {
-        let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
-        ActionSpec::new(
-            "etcd.defragment",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Waits for the member to catch up, then defragments its database to release free space. The member \
-             does not respond during defragmentation.",
-        )
-        .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
-        .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
-        .with_role(Role::Defragment)
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let member = on.member()?;
-        let what = format!("defragmenting {}", member.name);
-        let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
-        let api =
-            EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT)
-                .await;
-        let mut api = api.map_err(failed)?;
-        Box::pin(ensure_voters_in_sync(on)).await?;
-        ensure_caught_up(on, &mut api, &member.name).await?;
-        let before = api.status().await.map_err(failed)?;
-        ensure_expected_member(on, &member.name, before.member_id)?;
-        let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
-        tokio::select! {
-            answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
-            () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
-                let message = format!(
-                    "{what}: the member does not respond, and the other members have lost their leader. \
-                     Defragmentation may still be running"
-                );
-                return Err(Failure::new(ErrorKind::Unavailable, message));
-            }
+async fn defragment(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let member = on.member()?;
+    let what = format!("defragmenting {}", member.name);
+    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let api =
+        EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT).await;
+    let mut api = api.map_err(failed)?;
+    Box::pin(ensure_voters_in_sync(on)).await?;
+    ensure_caught_up(on, &mut api, &member.name).await?;
+    let before = api.status().await.map_err(failed)?;
+    ensure_expected_member(on, &member.name, before.member_id)?;
+    let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
+    tokio::select! {
+        answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
+        () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
+            let message = format!(
+                "{what}: the member does not respond, and the other members have lost their leader. \
+                 Defragmentation may still be running"
+            );
+            return Err(Failure::new(ErrorKind::Unavailable, message));
         }
-        let after = api.status().await.map_err(failed)?.db_size;
-        let freed = Value::Int((before.db_size - after).max(0));
-        let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
-        Ok(CallSuccess { output, changed: after < before.db_size })
     }
+    let after = api.status().await.map_err(failed)?.db_size;
+    let freed = Value::Int((before.db_size - after).max(0));
+    let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
+    Ok(CallSuccess { output, changed: after < before.db_size })
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        vec![format!("etcdctl --endpoints {} defrag", member.client)]
-    }
+fn defragment_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    vec![format!("etcdctl --endpoints {} defrag", member.client)]
 }
 
 /// Fails if the call has an `id`, and a different member answered.
@@ -244,37 +223,27 @@ async fn ensure_caught_up(
     }
 }
 
-/// The `etcd.disarm_alarm` action.
-#[derive(Debug)]
-pub(super) struct DisarmAlarm;
+pub(super) fn disarm_alarm_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.disarm_alarm",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Disarms all alarms of the given kind, on every member.",
+    )
+    .with_args(vec![required_arg(
+        "alarm",
+        ArgType::Word(&[NOSPACE, CORRUPT]),
+        "The kind of alarm.",
+    )])
+    .with_role(Role::DisarmAlarm);
+    Action::new(spec, disarm).with_commands(disarm_alarm_commands)
+}
 
-#[async_trait]
-impl Action for DisarmAlarm {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.disarm_alarm",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Disarms all alarms of the given kind, on every member.",
-        )
-        .with_args(vec![required_arg(
-            "alarm",
-            ArgType::Word(&[NOSPACE, CORRUPT]),
-            "The kind of alarm.",
-        )])
-        .with_role(Role::DisarmAlarm)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        disarm(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        // etcdctl disarms alarms of every kind, and a corrupt member must not accept writes again.
-        let is_meant = on.call.text("alarm") == Some(CORRUPT);
-        let guard = if is_meant { "" } else { "etcdctl alarm list | grep CORRUPT || " };
-        vec![format!("{guard}etcdctl alarm disarm")]
-    }
+fn disarm_alarm_commands(on: ActionContext<'_>) -> Vec<String> {
+    // etcdctl disarms alarms of every kind, and a corrupt member must not accept writes again.
+    let is_meant = on.call.text("alarm") == Some(CORRUPT);
+    let guard = if is_meant { "" } else { "etcdctl alarm list | grep CORRUPT || " };
+    vec![format!("{guard}etcdctl alarm disarm")]
 }
 
 async fn disarm(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

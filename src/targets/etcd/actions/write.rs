@@ -4,7 +4,6 @@
 //! without quorum, space or write permission, but changes neither a key nor the revision. A leader, equal hashes and a
 //! linearizable read do not prove that writes work.
 
-use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 
 use crate::{
@@ -16,43 +15,32 @@ use crate::{
 };
 use quorate_domain::{
     base::text,
-    rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-        expr::Value,
-    },
+    rules::action::{ActionSpec, CallSuccess, ErrorKind, Failure},
 };
 
 /// The key that is never written.
 const WRITE_TEST_KEY: &str = "quorate/try_write";
 
-/// The `etcd.try_write` action.
-#[derive(Debug)]
-pub(super) struct TryWrite;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.try_write",
+        "Checks that clients can write, using a transaction that needs quorum and free space but changes nothing.",
+    );
+    Action::new(spec, try_write)
+}
 
-#[async_trait]
-impl Action for TryWrite {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.try_write",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Checks that clients can write, using a transaction that needs quorum and free space but changes nothing.",
-        )
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-        // No key has a version below 0.
-        let never = Compare::version(WRITE_TEST_KEY, CompareOp::Less, 0);
-        let put = Txn::new().when([never]).and_then([TxnOp::put(WRITE_TEST_KEY, "", None)]);
-        let answer = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().txn(put)).await;
-        match answer {
-            Ok(_) => Ok(done_without_output(false)),
-            Err(trouble) if trouble.detail.contains("space exceeded") => {
-                Err(quota_exceeded_failure(voice).await)
-            }
-            Err(trouble) => Err(trouble.to_failure(&format!("test write to {}", voice.name))),
+async fn try_write(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    // No key has a version below 0.
+    let never = Compare::version(WRITE_TEST_KEY, CompareOp::Less, 0);
+    let put = Txn::new().when([never]).and_then([TxnOp::put(WRITE_TEST_KEY, "", None)]);
+    let answer = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().txn(put)).await;
+    match answer {
+        Ok(_) => Ok(done_without_output(false)),
+        Err(trouble) if trouble.detail.contains("space exceeded") => {
+            Err(quota_exceeded_failure(voice).await)
         }
+        Err(trouble) => Err(trouble.to_failure(&format!("test write to {}", voice.name))),
     }
 }
 

@@ -8,6 +8,7 @@ mod channel;
 pub(super) mod endpoint_choice;
 pub(super) mod handshake;
 pub(super) mod hedge;
+mod leadership;
 pub(super) mod member_names;
 
 use std::{future::Future, time::Duration};

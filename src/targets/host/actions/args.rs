@@ -6,9 +6,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use async_trait::async_trait;
-
 use super::fencing::mask;
+use super::manual_commands;
 use crate::{
     dispatch::action::{Action, ActionContext, done_without_output, member_arg, required_arg},
     host::{
@@ -32,100 +31,81 @@ use quorate_domain::{
 /// The flag that turns the member into a one-member cluster at every start.
 const FORCE_NEW_CLUSTER_FLAG: &str = "force-new-cluster";
 
-/// `host.service.set_args`.
-#[derive(Debug)]
-pub(super) struct SetArgs;
-
-#[async_trait]
-impl Action for SetArgs {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.set_args",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Overrides the member's etcd arguments for future starts, until they are reset.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![
-            member_arg(),
-            required_arg(
-                "args",
-                ArgType::Map(Box::new(ArgType::Text)),
-                "A map from etcd flag names, without leading dashes, to their values.",
-            ),
-        ])
-        .with_output(Type::record([("residue", Type::list(Type::Str))]))
-        .undone_by("host.service.reset_args")
-    }
-
-    fn etcd_setting_names(&self, call: &Call) -> Vec<String> {
-        let args = call.args.get("args").and_then(Value::as_map).into_iter().flatten();
-        args.map(|(name, _)| name.to_string()).collect()
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        overrides_before_step(on).await
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (call, places, before) = (on.call.clone(), on.data_paths()?, before.clone());
-        service::make_data_dir(on.member()?).await?;
-        let done = run_blocking(move |_| set_args(&call, &places, &before)).await?;
-        mask::replace_operator_mask(on).await?;
-        apply_overrides_to_service(on).await?;
-        Ok(done)
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        let args = on.call.args.get("args").and_then(Value::as_map).into_iter().flatten();
-        let words =
-            args.map(|(name, value)| format!("--{name}={}", value.to_text().unwrap_or_default()));
-        let words = words.collect::<Vec<_>>().join(" ");
-        let write = format!("write {}: {words}", places.args_file().display());
-        std::iter::once(write).chain(manual_command(on, ServiceOperation::SetArgs)).collect()
-    }
+pub(super) fn set_args_action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.set_args",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Overrides the member's etcd arguments for future starts, until they are reset.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![
+        member_arg(),
+        required_arg(
+            "args",
+            ArgType::map(ArgType::Text),
+            "A map from etcd flag names, without leading dashes, to their values.",
+        ),
+    ])
+    .with_output(Type::record([("residue", Type::list(Type::Str))]))
+    .undone_by("host.service.reset_args");
+    Action::new(spec, override_args)
+        .with_before_state(overrides_before_step)
+        .sets_etcd_flags(flag_names)
+        .with_commands(set_args_commands)
 }
 
-/// `host.service.reset_args`.
-#[derive(Debug)]
-pub(super) struct ResetArgs;
-
-#[async_trait]
-impl Action for ResetArgs {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.reset_args",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Restores the member's original etcd arguments. A static pod that is running with overrides is \
-             restarted.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![member_arg()])
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        overrides_before_step(on).await
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let places = on.data_paths()?;
-        let changed = run_blocking(move |_| reset_args(&places)).await?;
-        let changed = apply_overrides_to_service(on).await? || changed;
-        mask::restore_operator_mask_if_unstarted(on).await?;
-        Ok(done_without_output(changed))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        let remove = format!("rm {}", places.args_file().display());
-        std::iter::once(remove).chain(manual_command(on, ServiceOperation::ResetArgs)).collect()
-    }
+async fn override_args(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (call, places, before) = (on.call.clone(), on.data_paths()?, before.clone());
+    service::make_data_dir(on.member()?).await?;
+    let done = run_blocking(move |_| set_args(&call, &places, &before)).await?;
+    mask::replace_operator_mask(on).await?;
+    apply_overrides_to_service(on).await?;
+    Ok(done)
 }
 
-fn manual_command(on: ActionContext<'_>, verb: ServiceOperation) -> Option<String> {
-    on.member().ok().and_then(|member| service::manual_command(member, verb))
+fn flag_names(call: &Call) -> Vec<String> {
+    let args = call.args.get("args").and_then(Value::as_map).into_iter().flatten();
+    args.map(|(name, _)| name.to_string()).collect()
+}
+
+fn set_args_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let args = on.call.args.get("args").and_then(Value::as_map).into_iter().flatten();
+    let words =
+        args.map(|(name, value)| format!("--{name}={}", value.to_text().unwrap_or_default()));
+    let words = words.collect::<Vec<_>>().join(" ");
+    let write = format!("write {}: {words}", places.args_file().display());
+    std::iter::once(write).chain(manual_commands(on, ServiceOperation::SetArgs)).collect()
+}
+
+pub(super) fn reset_args_action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.reset_args",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Restores the member's original etcd arguments. A static pod that is running with overrides is \
+         restarted.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![member_arg()]);
+    Action::new(spec, remove_overrides)
+        .with_before_state(overrides_before_step)
+        .with_commands(reset_args_commands)
+}
+
+async fn remove_overrides(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let places = on.data_paths()?;
+    let changed = run_blocking(move |_| reset_args(&places)).await?;
+    let changed = apply_overrides_to_service(on).await? || changed;
+    mask::restore_operator_mask_if_unstarted(on).await?;
+    Ok(done_without_output(changed))
+}
+
+fn reset_args_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let remove = format!("rm {}", places.args_file().display());
+    std::iter::once(remove).chain(manual_commands(on, ServiceOperation::ResetArgs)).collect()
 }
 
 /// Passes the current overrides to the service manager. Returns whether that changed anything.

@@ -7,8 +7,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg},
     host::{
@@ -23,7 +21,7 @@ use quorate_domain::{
     inventory::platform::PlatformCapability,
     inventory::{Cluster, HostService},
     rules::{
-        action::{ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
     },
 };
@@ -35,47 +33,27 @@ const KUBEADM_PATHS: [&str; 3] = ["/usr/bin/kubeadm", "/usr/local/bin/kubeadm", 
 const CONTROL_PLANE_PODS: [&str; 3] =
     ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-/// `host.certificates.inspect`.
-#[derive(Debug)]
-pub(super) struct InspectCertificates;
-
-#[async_trait]
-impl Action for InspectCertificates {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.certificates.inspect",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads when the first of kubeadm's certificates on the member's host expires, which services must \
-             restart after a renewal, and whether a kubelet runs. Fails if kubeadm is missing, or a CA has expired \
-             or is external.",
-        )
-        .with_args(vec![member_arg()])
-        .needs_capabilities(&[PlatformCapability::HostAccess])
-        .with_output(Type::record([
-            ("expires", Type::Time),
-            ("summary", Type::Str),
-            ("services", Type::list(Type::Str)),
-            ("kubelet", Type::Bool),
-        ]))
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    /// kubeadm is not run, but a host that forbids it must refuse before an approval is requested.
-    fn named_programs(&self, _: &Call) -> Vec<PathBuf> {
-        find_kubeadm().into_iter().collect()
-    }
-
-    fn named_paths(&self) -> Vec<PathBuf> {
-        vec![KUBERNETES_DIR.into()]
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        inspect(on).await
-    }
+pub(super) fn inspect_certificates_action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.certificates.inspect",
+        "Reads when the first of kubeadm's certificates on the member's host expires, which services must \
+         restart after a renewal, and whether a kubelet runs. Fails if kubeadm is missing, or a CA has expired \
+         or is external.",
+    )
+    .with_args(vec![member_arg()])
+    .needs_capabilities(&[PlatformCapability::HostAccess])
+    .with_output(Type::record([
+        ("expires", Type::Time),
+        ("summary", Type::Str),
+        ("services", Type::list(Type::Str)),
+        ("kubelet", Type::Bool),
+    ]));
+    Action::new(spec, inspect)
+        .on_host()
+        // kubeadm is not run, but a host that forbids it must refuse before an approval is requested.
+        .runs_programs(|_| find_kubeadm().into_iter().collect())
+        .uses_paths(&[KUBERNETES_DIR])
+        .optional_for_agents()
 }
 
 async fn inspect(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
@@ -133,55 +111,45 @@ async fn services_to_restart(
     Ok(names)
 }
 
-/// `host.certificates.renew`.
-#[derive(Debug)]
-pub(super) struct RenewCertificates;
+pub(super) fn renew_certificates_action() -> Action {
+    let spec = ActionSpec::new(
+        "host.certificates.renew",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Copies kubeadm's certificates on the member's host, runs `kubeadm certs renew all`, and checks that \
+         each was renewed. If not, it puts the old files back, unless one has expired. It refuses an expired \
+         or external CA, and restarts nothing.",
+    )
+    .with_args(vec![member_arg()])
+    .needs_capabilities(&[PlatformCapability::HostAccess])
+    .with_output(Type::record([("old_files", Type::Str)]))
+    .with_timeout(Duration::from_mins(5))
+    .writes_survive_rollback();
+    Action::new(spec, renew_certificates)
+        .runs_programs(|_| find_kubeadm().into_iter().collect())
+        .uses_paths(&[KUBERNETES_DIR])
+        .optional_for_agents()
+        .with_commands(renew_certificates_commands)
+}
 
-#[async_trait]
-impl Action for RenewCertificates {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.certificates.renew",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Copies kubeadm's certificates on the member's host, runs `kubeadm certs renew all`, and checks that \
-             each was renewed. If not, it puts the old files back, unless one has expired. It refuses an expired \
-             or external CA, and restarts nothing.",
-        )
-        .with_args(vec![member_arg()])
-        .needs_capabilities(&[PlatformCapability::HostAccess])
-        .with_output(Type::record([("old_files", Type::Str)]))
-        .with_timeout(Duration::from_mins(5))
-        .writes_survive_rollback()
-    }
+async fn renew_certificates(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let host = on.host()?;
+    let renewed = async {
+        let command = renew_command(&run_blocking(|_| find_kubeadm()).await?);
+        kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
+    };
+    let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
+    let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
+    Ok(CallSuccess { output, changed: true })
+}
 
-    fn named_programs(&self, _: &Call) -> Vec<PathBuf> {
-        find_kubeadm().into_iter().collect()
-    }
-
-    fn named_paths(&self) -> Vec<PathBuf> {
-        vec![KUBERNETES_DIR.into()]
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let host = on.host()?;
-        let renewed = async {
-            let command = renew_command(&run_blocking(|_| find_kubeadm()).await?);
-            kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
-        };
-        let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
-        let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
-        Ok(CallSuccess { output, changed: true })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.host().map_or("<host>", HostName::as_str);
-        let kept = kubeadm_pki::old_files_dir(Path::new(KUBERNETES_DIR), on.call.run);
-        vec![
-            format!("copy the certificates and their keys to {} [on {host}]", kept.display()),
-            format!("{} [on {host}]", format_shell_command(&renew_command(Path::new("kubeadm")))),
-        ]
-    }
+fn renew_certificates_commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.host().map_or("<host>", HostName::as_str);
+    let kept = kubeadm_pki::old_files_dir(Path::new(KUBERNETES_DIR), on.call.run);
+    vec![
+        format!("copy the certificates and their keys to {} [on {host}]", kept.display()),
+        format!("{} [on {host}]", format_shell_command(&renew_command(Path::new("kubeadm")))),
+    ]
 }
 
 fn renew_command(kubeadm: &Path) -> Vec<String> {

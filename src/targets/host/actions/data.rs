@@ -7,8 +7,6 @@ mod tests;
 
 use std::{path::PathBuf, sync::atomic::AtomicBool};
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg, optional_arg, required_arg},
     host::{
@@ -49,208 +47,182 @@ fn run_dir_argument(name: &'static str, help: &'static str) -> ArgSpec {
     required_arg(name, ArgType::Place, help)
 }
 
-/// `etcd.data_copy`.
-#[derive(Debug)]
-pub(super) struct DataCopy;
-
-#[async_trait]
-impl Action for DataCopy {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.data_copy",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Copies the whole data directory of a stopped member and verifies the copy.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            run_dir_argument("to", "The destination: scratch or backup."),
-            optional_arg(
-                "from",
-                ArgType::Word(&["old"]),
-                "Set to `old` to copy the data that this run moved aside instead. The member may then be running.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("path", Type::Str),
-            ("files", Type::Int),
-            ("bytes", Type::Int),
-            ("sha256", Type::Str),
-        ]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .leaves_files(RetainedFileKind::Copy)
-        .with_role(Role::CopyData)
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        read_data_before_state(on, |_| Ok(None)).await
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (places, to) = (on.data_paths()?, run_dir_from_call(on.call, "to", &COPY_DIRS)?);
-        let from = on.call.text("from").map(|_| "old");
-        // The member must be stopped before its current data is copied. A disposable (`scratch`) copy of a
-        // `StatefulSet` member is exempt, because one pod cannot be stopped on its own. If the pod writes during
-        // the copy, the copy's verification fails.
-        let can_stop = on.member()?.service.platform().stops_any_member;
-        if from.is_none() && (can_stop || to != "scratch") {
-            ensure_stopped(on.member()?).await?;
-        }
-        run_blocking(move |stop| copy_data(&places, from, to, stop)).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        let to = places.copied_data(on.call.text("to").unwrap_or("<place>"));
-        let from =
-            on.call.text("from").map_or(places.data_dir.clone(), |from| places.run_dir(from));
-        vec![format!("cp -a {} {}", from.display(), to.display())]
-    }
+pub(super) fn data_copy_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.data_copy",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Copies the whole data directory of a stopped member and verifies the copy.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        run_dir_argument("to", "The destination: scratch or backup."),
+        optional_arg(
+            "from",
+            ArgType::Word(&["old"]),
+            "Set to `old` to copy the data that this run moved aside instead. The member may then be running.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("path", Type::Str),
+        ("files", Type::Int),
+        ("bytes", Type::Int),
+        ("sha256", Type::Str),
+    ]))
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .leaves_files(RetainedFileKind::Copy)
+    .with_role(Role::CopyData);
+    Action::new(spec, data_copy)
+        .with_before_state(read_before_data_copy)
+        .with_commands(data_copy_commands)
 }
 
-/// `etcd.data_out`.
-#[derive(Debug)]
-pub(super) struct MoveDataOut;
-
-#[async_trait]
-impl Action for MoveDataOut {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.data_out",
-            ChangeScope::Data,
-            OnResume::Probe,
-            "Moves a stopped member's data aside, into a directory of this run. Nothing is deleted.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            run_dir_argument("to", "The run's directory for the data: old, new or failed."),
-        ])
-        .with_output(Type::record([
-            ("path", Type::Str),
-            ("moved", Type::list(Type::Str)),
-            ("had_data", Type::Bool),
-        ]))
-        .undone_by("etcd.data_in")
-        .quiesces_member()
-        .fences_member()
-        .leaves_files(RetainedFileKind::Data)
-        .with_role(Role::MoveOut)
-    }
-
-    fn result_without_volume(&self) -> Option<CallSuccess> {
-        let output = Value::map([
-            ("path", Value::str("")),
-            ("moved", Value::list(Vec::new())),
-            ("had_data", Value::Bool(false)),
-        ]);
-        Some(CallSuccess { output, changed: false })
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let to = run_dir_from_call(on.call, "to", &MOVE_DIRS)?;
-        read_data_before_state(on, move |places| repeats::first_free_dir(places, to).map(Some))
-            .await
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (places, to) = (
-            on.data_paths()?,
-            chosen_run_dir(before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?),
-        );
-        let (gone, had_data) = (ensure_stopped(on.member()?).await, had_data_before(before));
-        if to == RESTORED_DIR {
-            restored::ensure_not_running_restored(on.member()?, places.clone()).await?;
-            gone.map_err(mark_still_running)?;
-            return run_blocking(move |stop| {
-                ensure_wal_unchanged(&places, stop).map_err(mark_still_running)?;
-                move_data_out(&places, &to, had_data)
-            })
-            .await;
-        }
-        gone?;
-        run_blocking(move |_| move_data_out(&places, &to, had_data)).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let (places, before) = (on.data_paths()?, before.clone());
-        let to = chosen_run_dir(&before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?);
-        run_blocking(move |_| probe_earlier_move(&places, &to, &before, true)).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        manual_move_commands(on, "to", |part| (part.home, part.kept))
-    }
+async fn read_before_data_copy(on: ActionContext<'_>) -> Result<Value, Failure> {
+    read_data_before_state(on, |_| Ok(None)).await
 }
 
-/// `etcd.data_in`.
-#[derive(Debug)]
-pub(super) struct MoveDataIn;
-
-#[async_trait]
-impl Action for MoveDataIn {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.data_in",
-            ChangeScope::Data,
-            OnResume::Probe,
-            "Moves data from a directory of this run into the member's data directory.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            run_dir_argument("from", "The run's directory for the data: old, new or failed."),
-        ])
-        .with_output(Type::record([("path", Type::Str)]))
-        .undone_by("etcd.data_out")
-        .quiesces_member()
-        .with_role(Role::MoveIn)
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let from = run_dir_from_call(on.call, "from", &MOVE_DIRS)?;
-        read_data_before_state(on, move |places| repeats::last_used_dir(places, from).map(Some))
-            .await
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (places, from) = (
-            on.data_paths()?,
-            chosen_run_dir(before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?),
-        );
-        let (at, of) = (places.clone(), from.clone());
-        if run_blocking(move |_| is_all_data_in_place(&at, &of)).await? {
-            // Nothing has to move, so it does not matter if the member is already running on its own data.
-            return Ok(CallSuccess { output: data_in_output(&places), changed: false });
-        }
+async fn data_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (places, to) = (on.data_paths()?, run_dir_from_call(on.call, "to", &COPY_DIRS)?);
+    let from = on.call.text("from").map(|_| "old");
+    // The member must be stopped before its current data is copied. A disposable (`scratch`) copy of a
+    // `StatefulSet` member is exempt, because one pod cannot be stopped on its own. If the pod writes during
+    // the copy, the copy's verification fails.
+    let can_stop = on.member()?.service.platform().stops_any_member;
+    if from.is_none() && (can_stop || to != "scratch") {
         ensure_stopped(on.member()?).await?;
-        run_blocking(move |stop| {
-            if from == RESTORED_DIR {
-                record_wal_fingerprint(&places, stop)?;
-            }
-            move_data_in(&places, &from)
+    }
+    run_blocking(move |stop| copy_data(&places, from, to, stop)).await
+}
+
+fn data_copy_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let to = places.copied_data(on.call.text("to").unwrap_or("<place>"));
+    let from = on.call.text("from").map_or(places.data_dir.clone(), |from| places.run_dir(from));
+    vec![format!("cp -a {} {}", from.display(), to.display())]
+}
+
+pub(super) fn move_data_out_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.data_out",
+        ChangeScope::Data,
+        OnResume::Probe,
+        "Moves a stopped member's data aside, into a directory of this run. Nothing is deleted.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        run_dir_argument("to", "The run's directory for the data: old, new or failed."),
+    ])
+    .with_output(Type::record([
+        ("path", Type::Str),
+        ("moved", Type::list(Type::Str)),
+        ("had_data", Type::Bool),
+    ]))
+    .undone_by("etcd.data_in")
+    .quiesces_member()
+    .fences_member()
+    .leaves_files(RetainedFileKind::Data)
+    .with_role(Role::MoveOut);
+    Action::new(spec, data_out)
+        .with_before_state(read_before_move_data_out)
+        .with_probe(probe_move_data_out_effect)
+        .with_result_without_volume(nothing_moved())
+        .with_commands(|on| manual_move_commands(on, "to", |part| (part.home, part.kept)))
+}
+
+async fn read_before_move_data_out(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let to = run_dir_from_call(on.call, "to", &MOVE_DIRS)?;
+    read_data_before_state(on, move |places| repeats::first_free_dir(places, to).map(Some)).await
+}
+
+async fn data_out(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (places, to) =
+        (on.data_paths()?, chosen_run_dir(before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?));
+    let (gone, had_data) = (ensure_stopped(on.member()?).await, had_data_before(before));
+    if to == RESTORED_DIR {
+        restored::ensure_not_running_restored(on.member()?, places.clone()).await?;
+        gone.map_err(mark_still_running)?;
+        return run_blocking(move |stop| {
+            ensure_wal_unchanged(&places, stop).map_err(mark_still_running)?;
+            move_data_out(&places, &to, had_data)
         })
-        .await
+        .await;
     }
+    gone?;
+    run_blocking(move |_| move_data_out(&places, &to, had_data)).await
+}
 
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let (places, before) = (on.data_paths()?, before.clone());
-        let from = chosen_run_dir(&before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?);
-        run_blocking(move |_| probe_earlier_move(&places, &from, &before, false)).await
-    }
+async fn probe_move_data_out_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let (places, before) = (on.data_paths()?, before.clone());
+    let to = chosen_run_dir(&before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?);
+    run_blocking(move |_| probe_earlier_move(&places, &to, &before, true)).await
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        manual_move_commands(on, "from", |part| (part.kept, part.home))
+fn nothing_moved() -> CallSuccess {
+    let output = Value::map([
+        ("path", Value::str("")),
+        ("moved", Value::list(Vec::new())),
+        ("had_data", Value::Bool(false)),
+    ]);
+    CallSuccess { output, changed: false }
+}
+
+pub(super) fn move_data_in_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.data_in",
+        ChangeScope::Data,
+        OnResume::Probe,
+        "Moves data from a directory of this run into the member's data directory.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        run_dir_argument("from", "The run's directory for the data: old, new or failed."),
+    ])
+    .with_output(Type::record([("path", Type::Str)]))
+    .undone_by("etcd.data_out")
+    .quiesces_member()
+    .with_role(Role::MoveIn);
+    Action::new(spec, data_in)
+        .with_before_state(read_before_move_data_in)
+        .with_probe(probe_move_data_in_effect)
+        .with_commands(|on| manual_move_commands(on, "from", |part| (part.kept, part.home)))
+}
+
+async fn read_before_move_data_in(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let from = run_dir_from_call(on.call, "from", &MOVE_DIRS)?;
+    read_data_before_state(on, move |places| repeats::last_used_dir(places, from).map(Some)).await
+}
+
+async fn data_in(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (places, from) =
+        (on.data_paths()?, chosen_run_dir(before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?));
+    let (at, of) = (places.clone(), from.clone());
+    if run_blocking(move |_| is_all_data_in_place(&at, &of)).await? {
+        // Nothing has to move, so it does not matter if the member is already running on its own data.
+        return Ok(CallSuccess { output: data_in_output(&places), changed: false });
     }
+    ensure_stopped(on.member()?).await?;
+    run_blocking(move |stop| {
+        if from == RESTORED_DIR {
+            record_wal_fingerprint(&places, stop)?;
+        }
+        move_data_in(&places, &from)
+    })
+    .await
+}
+
+async fn probe_move_data_in_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let (places, before) = (on.data_paths()?, before.clone());
+    let from = chosen_run_dir(&before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?);
+    run_blocking(move |_| probe_earlier_move(&places, &from, &before, false)).await
 }
 
 fn manual_move_commands(

@@ -1,7 +1,5 @@
 //! `host.service.diagnose` reports why a host service is failing, and whether a restart would help.
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, required_arg},
     host::{
@@ -16,48 +14,32 @@ use crate::{
 use quorate_domain::{
     host::trouble::{self, ServiceFailureCause},
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, ArgType, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
 
-/// `host.service.diagnose`.
-#[derive(Debug)]
-pub(super) struct DiagnoseService;
-
-#[async_trait]
-impl Action for DiagnoseService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.diagnose",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Diagnoses why a host service is not working: a full disk, an expired certificate, a failed \
-             dependency, or a fault in the service itself.",
-        )
-        .with_args(vec![
-            required_arg("host", ArgType::Host, "The host."),
-            required_arg(
-                "service",
-                ArgType::Text,
-                "The service's name in the inventory: kubelet, runtime or api_server.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("trouble", Type::Word(ServiceFailureCause::LABELS)),
-            ("why", Type::Str),
-            ("running", Type::Bool),
-            ("pod", Type::Bool),
-        ]))
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        diagnose(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.service.diagnose",
+        "Diagnoses why a host service is not working: a full disk, an expired certificate, a failed \
+         dependency, or a fault in the service itself.",
+    )
+    .with_args(vec![
+        required_arg("host", ArgType::Host, "The host."),
+        required_arg(
+            "service",
+            ArgType::Text,
+            "The service's name in the inventory: kubelet, runtime or api_server.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("trouble", Type::Word(ServiceFailureCause::LABELS)),
+        ("why", Type::Str),
+        ("running", Type::Bool),
+        ("pod", Type::Bool),
+    ]));
+    Action::new(spec, diagnose).on_host()
 }
 
 async fn diagnose(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-
 use super::restart::{ensure_unit_affects_no_member, service_args, unit_of};
 use crate::{
     dispatch::action::{Action, ActionContext, done_without_output},
@@ -12,52 +10,39 @@ use crate::{
         service::{POLL_INTERVAL, STATUS_TIMEOUT, systemd::systemctl},
     },
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
-    expr::Value,
-};
+use quorate_domain::rules::action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume};
 
-/// `host.service.halt`.
-#[derive(Debug)]
-pub(super) struct HaltService;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.halt",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Stops a systemd unit other than etcd and waits for its process to exit.",
+    )
+    .with_args(service_args())
+    .with_timeout(Duration::from_mins(2))
+    .affects_only_stateless_service();
+    Action::new(spec, halt_service).on_host().with_commands(commands)
+}
 
-#[async_trait]
-impl Action for HaltService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.halt",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Stops a systemd unit other than etcd and waits for its process to exit.",
-        )
-        .with_args(service_args())
-        .with_timeout(Duration::from_mins(2))
-        .affects_only_stateless_service()
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (name, mut changed) = (unit_of(on)?, false);
-        loop {
-            let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-            let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
-            if rests && !shown.has_job() {
-                return Ok(done_without_output(changed));
-            }
-            if !changed {
-                ensure_unit_affects_no_member(on, &shown).await?;
-                systemctl(&["stop", "--no-block", "--", name], STATUS_TIMEOUT).await?;
-                changed = true;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+async fn halt_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (name, mut changed) = (unit_of(on)?, false);
+    loop {
+        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+        let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
+        if rests && !shown.has_job() {
+            return Ok(done_without_output(changed));
         }
+        if !changed {
+            ensure_unit_affects_no_member(on, &shown).await?;
+            systemctl(&["stop", "--no-block", "--", name], STATUS_TIMEOUT).await?;
+            changed = true;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.call.text("host").unwrap_or("<host>");
-        vec![format!("systemctl stop {} [on {host}]", unit_of(on).unwrap_or("<unit>"))]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.call.text("host").unwrap_or("<host>");
+    vec![format!("systemctl stop {} [on {host}]", unit_of(on).unwrap_or("<unit>"))]
 }

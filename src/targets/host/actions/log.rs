@@ -1,7 +1,5 @@
 //! `etcd.log` reads the end of a member's WAL, so that later writes can be detected.
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg},
     host::storage::{
@@ -14,55 +12,43 @@ use crate::{
 use quorate_domain::{
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
+        action::{ActionSpec, CallSuccess, ErrorKind, Failure, Role},
         expr::{Type, Value},
     },
 };
 
-/// `etcd.log`.
-#[derive(Debug)]
-pub(super) struct ReadMemberWal;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.log",
+        "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
+         the WAL. Also finds a WAL that this run moved to `old`.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([
+        ("index", Type::Int),
+        ("term", Type::Int),
+        ("member_id", Type::Str),
+    ]))
+    .with_role(Role::ReadWal);
+    Action::new(spec, read_member_wal).on_host()
+}
 
-#[async_trait]
-impl Action for ReadMemberWal {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.log",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
-             the WAL. Also finds a WAL that this run moved to `old`.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([
-            ("index", Type::Int),
-            ("term", Type::Int),
-            ("member_id", Type::Str),
-        ]))
-        .with_role(Role::ReadWal)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let places = on.data_paths()?;
-        let last = run_blocking(move |stop| {
-            let dir = current_wal_dir(&places)?;
-            let last = wal_tail::last_position(&dir, stop)?.ok_or_else(|| {
-                let message = format!("the WAL in {} has no entries", dir.display());
-                Failure::new(ErrorKind::NotFound, message)
-            })?;
-            Ok((last, wal::member_id(&dir)))
-        });
-        let (WalPosition { index, term }, owner) = last.await?;
-        let id = Value::str(owner.map_or_default(|id| id.to_string()));
-        let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-        let output = Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
-        Ok(CallSuccess { output, changed: false })
-    }
+async fn read_member_wal(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let places = on.data_paths()?;
+    let last = run_blocking(move |stop| {
+        let dir = current_wal_dir(&places)?;
+        let last = wal_tail::last_position(&dir, stop)?.ok_or_else(|| {
+            let message = format!("the WAL in {} has no entries", dir.display());
+            Failure::new(ErrorKind::NotFound, message)
+        })?;
+        Ok((last, wal::member_id(&dir)))
+    });
+    let (WalPosition { index, term }, owner) = last.await?;
+    let id = Value::str(owner.map_or_default(|id| id.to_string()));
+    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
+    let output = Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
+    Ok(CallSuccess { output, changed: false })
 }
 
 /// The WAL's directory: the member's own, or `old` if this run moved the data aside.

@@ -8,7 +8,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
@@ -38,7 +37,7 @@ use quorate_domain::{
     etcd::probe::reading::UnknownReadingCause,
     inventory::{Member, Tls, platform::PlatformCapability},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, CallSuccess, Failure, Role},
         expr::{Type, Value},
         vocabulary::DATA_STATES,
     },
@@ -49,72 +48,56 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long etcd may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `host.service.look`.
-#[derive(Debug)]
-pub(super) struct ProbeMemberService;
-
-#[async_trait]
-impl Action for ProbeMemberService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.look",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
-             `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
-             be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
-             on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
-             settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
-             units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
-             (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
-             that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
-             holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
-             absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
-             (what etcd logged then), `forces` \
-             (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([
-            ("running", Type::Bool),
-            ("pid", Type::Int),
-            ("answers", Type::Bool),
-            ("hangs", Type::Bool),
-            ("hangs_on", Type::Word(&["signal", "disk"])),
-            ("why", Type::Str),
-            ("crashing", Type::Bool),
-            ("concealed", Type::Bool),
-            ("elsewhere", Type::Bool),
-            ("forces", Type::Str),
-            ("masked", Type::Bool),
-            ("left_by", Type::Str),
-            ("disabled", Type::Bool),
-            ("data", Type::Word(DATA_STATES)),
-            ("owner", ETCD_ID_TYPE),
-            ("database", Type::Bool),
-            ("keys_of", ETCD_ID_TYPE),
-            ("lists", Type::list(ETCD_ID_TYPE)),
-            ("unwritable", Type::Str),
-            ("unstartable", Type::Str),
-            ("unjoinable", Type::Str),
-            ("quota", Type::Int),
-            ("on_demand", Type::Bool),
-            ("maskable", Type::Bool),
-            ("repointed", Type::Str),
-            ("failed", Type::Str),
-            ("exit_error", Type::Str),
-            ("stopped", Type::Bool),
-        ]))
-        .with_role(Role::ReadService)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        probe_member_service(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.service.look",
+        "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
+         `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
+         be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
+         on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
+         settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
+         units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
+         (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
+         that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
+         holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
+         absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
+         (what etcd logged then), `forces` \
+         (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([
+        ("running", Type::Bool),
+        ("pid", Type::Int),
+        ("answers", Type::Bool),
+        ("hangs", Type::Bool),
+        ("hangs_on", Type::Word(&["signal", "disk"])),
+        ("why", Type::Str),
+        ("crashing", Type::Bool),
+        ("concealed", Type::Bool),
+        ("elsewhere", Type::Bool),
+        ("forces", Type::Str),
+        ("masked", Type::Bool),
+        ("left_by", Type::Str),
+        ("disabled", Type::Bool),
+        ("data", Type::Word(DATA_STATES)),
+        ("owner", ETCD_ID_TYPE),
+        ("database", Type::Bool),
+        ("keys_of", ETCD_ID_TYPE),
+        ("lists", Type::list(ETCD_ID_TYPE)),
+        ("unwritable", Type::Str),
+        ("unstartable", Type::Str),
+        ("unjoinable", Type::Str),
+        ("quota", Type::Int),
+        ("on_demand", Type::Bool),
+        ("maskable", Type::Bool),
+        ("repointed", Type::Str),
+        ("failed", Type::Str),
+        ("exit_error", Type::Str),
+        ("stopped", Type::Bool),
+    ]))
+    .with_role(Role::ReadService);
+    Action::new(spec, probe_member_service).on_host()
 }
 
 /// Whether etcd may be behind a peer port: it answers, rejects quorate's credentials, or accepts the connection and

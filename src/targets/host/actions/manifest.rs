@@ -2,8 +2,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, done_without_output, required_arg},
     host::{
@@ -22,111 +20,96 @@ use quorate_domain::{
     },
 };
 
-/// `host.static_pod.move_out` or `host.static_pod.move_in`.
-#[derive(Debug)]
-pub(super) struct MoveStaticPodManifest {
-    spec: ActionSpec,
-    /// True for `move_out`, false for `move_in`.
-    is_out: bool,
+const MOVE_OUT: &str = "host.static_pod.move_out";
+const MOVE_IN: &str = "host.static_pod.move_in";
+
+pub(super) fn move_out_action() -> Action {
+    let help = "Moves a static pod's manifest out of the kubelet's manifest directory and waits for its process to \
+        exit.";
+    Action::new(move_spec(MOVE_OUT, MOVE_IN, help), move_out)
+        .on_host()
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .with_commands(commands)
 }
 
-impl MoveStaticPodManifest {
-    pub(super) fn move_out_action() -> Self {
-        let help = "Moves a static pod's manifest out of the kubelet's manifest directory and waits for its process to \
-            exit.";
-        Self::new("host.static_pod.move_out", "host.static_pod.move_in", help, true)
-    }
-
-    pub(super) fn move_in_action() -> Self {
-        let help = "Moves a static pod's manifest back into the kubelet's manifest directory, which starts the pod \
-            again.";
-        Self::new("host.static_pod.move_in", "host.static_pod.move_out", help, false)
-    }
-
-    fn new(name: &'static str, undo: &'static str, help: &'static str, is_out: bool) -> Self {
-        let service =
-            "The inventory name of a service that is defined by a manifest, such as api_server.";
-        let spec = ActionSpec::new(name, ChangeScope::Service, OnResume::Probe, help)
-            .with_args(vec![
-                required_arg("host", ArgType::Host, "The host."),
-                required_arg("service", ArgType::Text, service),
-            ])
-            .undone_by(undo)
-            .with_timeout(Duration::from_mins(3))
-            .affects_only_stateless_service();
-        Self { spec, is_out }
-    }
+pub(super) fn move_in_action() -> Action {
+    let help = "Moves a static pod's manifest back into the kubelet's manifest directory, which starts the pod \
+        again.";
+    Action::new(move_spec(MOVE_IN, MOVE_OUT, help), move_in)
+        .on_host()
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .with_commands(commands)
 }
 
-#[async_trait]
-impl Action for MoveStaticPodManifest {
-    fn spec(&self) -> ActionSpec {
-        self.spec.clone()
-    }
+fn move_spec(name: &'static str, undo: &'static str, help: &'static str) -> ActionSpec {
+    let service =
+        "The inventory name of a service that is defined by a manifest, such as api_server.";
+    ActionSpec::new(name, ChangeScope::Service, OnResume::Probe, help)
+        .with_args(vec![
+            required_arg("host", ArgType::Host, "The host."),
+            required_arg("service", ArgType::Text, service),
+        ])
+        .undone_by(undo)
+        .with_timeout(Duration::from_mins(3))
+        .affects_only_stateless_service()
+}
 
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let (in_use, kept) = pod::manifest_presence(manifest_path(on)?).await?;
+    Ok(Value::map([("in_use", Value::Bool(in_use)), ("kept", Value::Bool(kept))]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let (in_use, kept) = pod::manifest_presence(manifest_path(on)?).await?;
-        Ok(Value::map([("in_use", Value::Bool(in_use)), ("kept", Value::Bool(kept))]))
-    }
+async fn move_out(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    pod::move_out(manifest_path(on)?).await.map(|()| done_without_output(true))
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let manifest = manifest_path(on)?;
-        if self.is_out {
-            pod::move_out(manifest).await.map(|()| done_without_output(true))
-        } else {
-            pod::move_in(manifest, on.call.run).await.map(done_without_output)
+async fn move_in(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    pod::move_in(manifest_path(on)?, on.call.run).await.map(done_without_output)
+}
+
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let (manifest, is_out) = (manifest_path(on)?, on.call.action == MOVE_OUT);
+    let [was_in_use, was_kept] =
+        ["in_use", "kept"].map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
+    Ok(match pod::manifest_presence(manifest).await? {
+        (true, false) if !is_out => InterruptedCallStatus::Done(done_without_output(!was_in_use)),
+        (true, false) => InterruptedCallStatus::not_done("the manifest has not been moved"),
+        // The move is complete only once the process has exited.
+        (false, true) if is_out && pod::find_pod_process(manifest).await?.is_none() => {
+            InterruptedCallStatus::Done(done_without_output(true))
         }
-    }
+        (false, true) => InterruptedCallStatus::not_done(
+            "the manifest is outside the kubelet's manifest directory",
+        ),
+        (true, true) if !is_out => {
+            InterruptedCallStatus::not_done("the old manifest is still set aside")
+        }
+        // The manifest was moved out, and someone has written a new one since.
+        (true, true) if !(was_in_use && was_kept) => {
+            InterruptedCallStatus::Done(done_without_output(true))
+        }
+        (true, true) | (false, false) => InterruptedCallStatus::Unknown(format!(
+            "{} and {} both exist or are both missing. Check both paths",
+            manifest.display(),
+            moved_out_path(manifest).display()
+        )),
+    })
+}
 
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let manifest = manifest_path(on)?;
-        let [was_in_use, was_kept] = ["in_use", "kept"]
-            .map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
-        Ok(match pod::manifest_presence(manifest).await? {
-            (true, false) if !self.is_out => {
-                InterruptedCallStatus::Done(done_without_output(!was_in_use))
-            }
-            (true, false) => InterruptedCallStatus::not_done("the manifest has not been moved"),
-            // The move is complete only once the process has exited.
-            (false, true) if self.is_out && pod::find_pod_process(manifest).await?.is_none() => {
-                InterruptedCallStatus::Done(done_without_output(true))
-            }
-            (false, true) => InterruptedCallStatus::not_done(
-                "the manifest is outside the kubelet's manifest directory",
-            ),
-            (true, true) if !self.is_out => {
-                InterruptedCallStatus::not_done("the old manifest is still set aside")
-            }
-            // The manifest was moved out, and someone has written a new one since.
-            (true, true) if !(was_in_use && was_kept) => {
-                InterruptedCallStatus::Done(done_without_output(true))
-            }
-            (true, true) | (false, false) => InterruptedCallStatus::Unknown(format!(
-                "{} and {} both exist or are both missing. Check both paths",
-                manifest.display(),
-                moved_out_path(manifest).display()
-            )),
-        })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.call.text("host").unwrap_or("<host>");
-        let Ok(home) = manifest_path(on) else {
-            return vec![format!("{} [on {host}]", self.spec.name)];
-        };
-        let kept = moved_out_path(home);
-        let (from, to) = if self.is_out { (home, &*kept) } else { (&*kept, home) };
-        let argv = ["mv".to_owned(), from.display().to_string(), to.display().to_string()];
-        vec![format!("{} [on {host}]", format_shell_command(&argv))]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.call.text("host").unwrap_or("<host>");
+    let Ok(home) = manifest_path(on) else {
+        return vec![format!("{} [on {host}]", on.call.action)];
+    };
+    let kept = moved_out_path(home);
+    let (from, to) = if on.call.action == MOVE_OUT { (home, &*kept) } else { (&*kept, home) };
+    let argv = ["mv".to_owned(), from.display().to_string(), to.display().to_string()];
+    vec![format!("{} [on {host}]", format_shell_command(&argv))]
 }
 
 fn manifest_path(on: ActionContext<'_>) -> Result<&Path, Failure> {

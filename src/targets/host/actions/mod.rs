@@ -20,43 +20,44 @@ pub(crate) mod system_logs;
 #[cfg(test)]
 mod tests;
 
-use crate::dispatch::action::Action;
-
-/// The actions that an agent may lack without counting as outdated, because only kubeadm's hosts or backups need them.
-pub(crate) const OPTIONAL_ACTIONS: [&str; 4] = [
-    "host.certificates.inspect",
-    "host.certificates.renew",
-    "host.service.await_ready",
-    crate::etcd::actions::PRUNE_BACKUPS,
-];
+use crate::{
+    dispatch::action::{Action, ActionContext},
+    host::service::{self, ServiceOperation},
+};
 
 /// All host actions.
-pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
+pub(crate) fn all_actions() -> Vec<Action> {
     vec![
-        Box::new(data::DataCopy),
-        Box::new(data::MoveDataOut),
-        Box::new(data::MoveDataIn),
-        Box::new(space::FreeSpace),
-        Box::new(script::RunHostCommand),
-        Box::new(start::StartMember),
-        Box::new(fencing::stop::StopMember),
-        Box::new(fencing::kill::KillMember),
-        Box::new(look::ProbeMemberService),
-        Box::new(restart::RestartService),
-        Box::new(halt::HaltService),
-        Box::new(diagnose::DiagnoseService),
-        Box::new(ready::AwaitServiceReady),
-        Box::new(certificates::InspectCertificates),
-        Box::new(certificates::RenewCertificates),
-        Box::new(manifest::MoveStaticPodManifest::move_out_action()),
-        Box::new(manifest::MoveStaticPodManifest::move_in_action()),
-        Box::new(log::ReadMemberWal),
-        Box::new(fencing::mask::MaskMember::mask_action()),
-        Box::new(fencing::mask::MaskMember::unmask_action()),
-        Box::new(args::SetArgs),
-        Box::new(args::ResetArgs),
-        Box::new(protection::ReadProtection),
-        Box::new(reboot::RebootHost),
-        Box::new(system_logs::ReadSystemLogs),
+        data::data_copy_action(),
+        data::move_data_out_action(),
+        data::move_data_in_action(),
+        space::action(),
+        script::action(),
+        start::action(),
+        fencing::stop::action(),
+        fencing::kill::action(),
+        look::action(),
+        restart::action(),
+        halt::action(),
+        diagnose::action(),
+        ready::action(),
+        certificates::inspect_certificates_action(),
+        certificates::renew_certificates_action(),
+        manifest::move_out_action(),
+        manifest::move_in_action(),
+        log::action(),
+        fencing::mask::mask_action(),
+        fencing::mask::unmask_action(),
+        args::set_args_action(),
+        args::reset_args_action(),
+        protection::action(),
+        reboot::action(),
+        system_logs::action(),
     ]
+}
+
+/// The shell command for an operation on the service of the call's member, if it has one.
+fn manual_commands(on: ActionContext<'_>, operation: ServiceOperation) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    service::manual_command(member, operation).into_iter().collect()
 }

@@ -4,7 +4,6 @@
 
 use std::{net::IpAddr, sync::OnceLock, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::{join, join_all};
 use tokio::time::timeout;
 
@@ -17,9 +16,7 @@ use quorate_domain::{
     base::id::HostName,
     inventory::Cluster,
     rules::{
-        action::{
-            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
-        },
+        action::{ActionSpec, ArgType, CallSuccess, ErrorKind, Failure, Role},
         expr::{Type, Value},
     },
 };
@@ -39,32 +36,24 @@ pub fn set_database_hosts(hosts: impl IntoIterator<Item = String>) {
     drop(DATABASE_HOSTS.set(hosts.into_iter().filter(|host| !host.starts_with('/')).collect()));
 }
 
-/// `host.protection`.
-#[derive(Debug)]
-pub(super) struct ReadProtection;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.protection",
+        "Reports whether quorate or its database runs on a host. Such a host is never switched off or \
+         rebooted. The host need not answer.",
+    )
+    .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+    .with_output(Type::record([("reason", Type::Str), ("own_boot_id", Type::Str)]))
+    .with_role(Role::ReadProtection);
+    Action::new(spec, read_protection)
+}
 
-#[async_trait]
-impl Action for ReadProtection {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.protection",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reports whether quorate or its database runs on a host. Such a host is never switched off or \
-             rebooted. The host need not answer.",
-        )
-        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-        .with_output(Type::record([("reason", Type::Str), ("own_boot_id", Type::Str)]))
-        .with_role(Role::ReadProtection)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let reason = find_reason(on.cluster, on.host()?).await?;
-        let own_boot = own_boot_id().map_or_default(|id| id.to_string());
-        let reason = reason.map(|reason| ("reason", Value::str(reason)));
-        let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
-        Ok(CallSuccess { output: Value::map(fields), changed: false })
-    }
+async fn read_protection(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let reason = find_reason(on.cluster, on.host()?).await?;
+    let own_boot = own_boot_id().map_or_default(|id| id.to_string());
+    let reason = reason.map(|reason| ("reason", Value::str(reason)));
+    let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
+    Ok(CallSuccess { output: Value::map(fields), changed: false })
 }
 
 /// Why the host must stay up. Fails if DNS does not answer, because the host could then be any machine.

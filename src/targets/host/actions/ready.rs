@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use tokio::time::{Instant, sleep};
 
 use super::restart::service_args;
@@ -17,10 +16,7 @@ use crate::{
 };
 use quorate_domain::{
     host::{API_SERVER, evidence::ServiceObservation},
-    rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-        expr::Value,
-    },
+    rules::action::{ActionSpec, CallSuccess, ErrorKind, Failure},
 };
 
 /// How long one process must stay ready. One that cannot load its certificate exits sooner.
@@ -29,31 +25,15 @@ const STABLE_TIME: Duration = Duration::from_secs(5);
 const READY_TIMEOUT: Duration = Duration::from_mins(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `host.service.await_ready`.
-#[derive(Debug)]
-pub(super) struct AwaitServiceReady;
-
-#[async_trait]
-impl Action for AwaitServiceReady {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.await_ready",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Waits up to four minutes until a host service keeps running and, if it is the API server, passes \
-             its readiness checks. It needs no Kubernetes credentials.",
-        )
-        .with_args(service_args())
-        .with_timeout(Duration::from_mins(5))
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        await_ready(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.service.await_ready",
+        "Waits up to four minutes until a host service keeps running and, if it is the API server, passes \
+         its readiness checks. It needs no Kubernetes credentials.",
+    )
+    .with_args(service_args())
+    .with_timeout(Duration::from_mins(5));
+    Action::new(spec, await_ready).on_host().optional_for_agents()
 }
 
 async fn await_ready(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

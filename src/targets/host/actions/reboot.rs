@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
@@ -18,7 +17,7 @@ use crate::{
     host::{
         identity::{own_boot_id, parse_id, read_boot_id},
         process::{child::ChildLifetime, command::run},
-        remote::{self, AgentRequestError, HostRequest},
+        remote::{self, Access, AgentRequestError, HostRequest, Requirement},
         service::{STATUS_TIMEOUT, systemd::systemctl},
     },
 };
@@ -46,49 +45,41 @@ const RESEND_MARGIN: Duration = Duration::from_mins(1);
 const DEADLINE_MARGIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// `host.reboot`.
-#[derive(Debug)]
-pub(super) struct RebootHost;
-
-#[async_trait]
-impl Action for RebootHost {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.reboot",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Reboots a host through its agent, and waits until it answers with a new boot ID. If the host has an \
-             `agent.yaml`, that must set `reboot: true`.",
-        )
-        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-        .with_output(Type::record([("at", Type::Time), ("boot_id", Type::Str)]))
-        .with_timeout(DEFAULT_TIMEOUT)
-        .with_role(Role::Reboot)
-        .disrupts_node()
-        .affects_only_stateless_service()
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let boot = read_boot_id(on.cluster, remote_host(on)?, REQUEST_TIMEOUT).await?;
-        Ok(Value::map([("boot_id", Value::str(boot.to_string()))]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let host = remote_host(on)?;
-        let old = before.get("boot_id").and_then(Value::as_str).and_then(parse_id);
-        let old = old.ok_or_else(|| refusal("its boot ID was not recorded"))?;
-        let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
-        let until = Instant::now() + left.saturating_sub(DEADLINE_MARGIN);
-        request_reboot(on.cluster, host, old, until).await?;
-        let new = wait_for_new_boot(on.cluster, host, old, until).await?;
-        let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-        let output = Value::map([("at", at), ("boot_id", Value::str(new.to_string()))]);
-        Ok(CallSuccess { output, changed: true })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.reboot",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Reboots a host through its agent, and waits until it answers with a new boot ID. If the host has an \
+         `agent.yaml`, that must set `reboot: true`.",
+    )
+    .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+    .with_output(Type::record([("at", Type::Time), ("boot_id", Type::Str)]))
+    .with_timeout(DEFAULT_TIMEOUT)
+    .with_role(Role::Reboot)
+    .disrupts_node()
+    .affects_only_stateless_service();
+    Action::new(spec, reboot_host).with_before_state(read_before_state).with_commands(|on| {
         vec![format!("systemctl reboot [on {}]", on.call.text("host").unwrap_or("<host>"))]
-    }
+    })
+}
+
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let boot = read_boot_id(on.cluster, remote_host(on)?, REQUEST_TIMEOUT).await?;
+    Ok(Value::map([("boot_id", Value::str(boot.to_string()))]))
+}
+
+async fn reboot_host(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let host = remote_host(on)?;
+    let old = before.get("boot_id").and_then(Value::as_str).and_then(parse_id);
+    let old = old.ok_or_else(|| refusal("its boot ID was not recorded"))?;
+    let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
+    let until = Instant::now() + left.saturating_sub(DEADLINE_MARGIN);
+    request_reboot(on.cluster, host, old, until).await?;
+    let new = wait_for_new_boot(on.cluster, host, old, until).await?;
+    let at = Value::Time(jiff::Timestamp::now().as_millisecond());
+    let output = Value::map([("at", at), ("boot_id", Value::str(new.to_string()))]);
+    Ok(CallSuccess { output, changed: true })
 }
 
 /// The host that the call names, unless it is this machine.
@@ -180,15 +171,15 @@ impl RebootRequest {
 impl HostRequest for RebootRequest {
     const NAME: &'static str = "reboot";
     const HAS_SIDE_EFFECTS: bool = true;
-    const REBOOTS_HOST: bool = true;
+    const REQUIREMENT: Requirement = Requirement::Never;
     type Answer = ();
 
     fn affected_members(&self) -> Vec<MemberName> {
         Vec::new()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        Some(Vec::new())
+    fn access(&self) -> Access {
+        Access::Reboot
     }
 
     async fn execute_locally(self, _: &Cluster, _: Duration) -> Result<(), Failure> {

@@ -3,8 +3,6 @@
 //! systemd reports success before the restart has happened, so the action waits for a new main process that stays
 //! alive. It also starts a stopped service: a kubelet that exits with 0 stays down under `Restart=on-failure`.
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, required_arg},
     host::{
@@ -37,78 +35,71 @@ pub(super) fn service_args() -> Vec<ArgSpec> {
     ]
 }
 
-/// `host.service.restart`.
-#[derive(Debug)]
-pub(super) struct RestartService;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.restart",
+        ChangeScope::Service,
+        OnResume::Probe,
+        "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
+         running. Refuses a unit that is masked, or that is down and disabled.",
+    )
+    .with_args(service_args())
+    .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
+    .with_timeout(std::time::Duration::from_mins(3))
+    .affects_only_stateless_service();
+    Action::new(spec, restart_service)
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .on_host()
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for RestartService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.restart",
-            ChangeScope::Service,
-            OnResume::Probe,
-            "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
-             running. Refuses a unit that is masked, or that is down and disabled.",
-        )
-        .with_args(service_args())
-        .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
-        .with_timeout(std::time::Duration::from_mins(3))
-        .affects_only_stateless_service()
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
+    Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
+}
+
+async fn restart_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let name = unit_of(on)?;
+    let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let old = unit::main(&shown, STATUS_TIMEOUT).await?;
+    ensure_unit_enabled(on.host()?, &shown, old)?;
+    ensure_unit_affects_no_member(on, &shown).await?;
+    if old.is_some() {
+        ensure_kubelet_restart_safe(on).await?;
     }
+    Ok(restart_output(on, unit::restart(name, old).await?))
+}
 
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
-        Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let name = unit_of(on)?;
-        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-        let old = unit::main(&shown, STATUS_TIMEOUT).await?;
-        ensure_unit_enabled(on.host()?, &shown, old)?;
-        ensure_unit_affects_no_member(on, &shown).await?;
-        if old.is_some() {
-            ensure_kubelet_restart_safe(on).await?;
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let name = unit_of(on)?;
+    let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let now = unit::main(&shown, STATUS_TIMEOUT).await?;
+    Ok(match now {
+        Some(now) if process_identity_value(Some(now)) != *before => {
+            InterruptedCallStatus::Done(restart_output(on, now))
         }
-        Ok(restart_output(on, unit::restart(name, old).await?))
-    }
+        Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
+            "{name} is still running as process {}",
+            now.pid
+        )),
+        // Starting the unit again is harmless, whatever happened to the interrupted restart.
+        None if shown.get("ActiveState") != "activating" => {
+            InterruptedCallStatus::not_done(format!("{name} is not running"))
+        }
+        Some(_) | None => {
+            InterruptedCallStatus::Unknown(format!("systemd is still starting or stopping {name}"))
+        }
+    })
+}
 
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let name = unit_of(on)?;
-        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-        let now = unit::main(&shown, STATUS_TIMEOUT).await?;
-        Ok(match now {
-            Some(now) if process_identity_value(Some(now)) != *before => {
-                InterruptedCallStatus::Done(restart_output(on, now))
-            }
-            Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
-                "{name} is still running as process {}",
-                now.pid
-            )),
-            // Starting the unit again is harmless, whatever happened to the interrupted restart.
-            None if shown.get("ActiveState") != "activating" => {
-                InterruptedCallStatus::not_done(format!("{name} is not running"))
-            }
-            Some(_) | None => InterruptedCallStatus::Unknown(format!(
-                "systemd is still starting or stopping {name}"
-            )),
-        })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.call.text("host").unwrap_or("<host>");
-        let unit = unit_of(on).unwrap_or_else(|_| on.call.text("service").unwrap_or("<service>"));
-        vec![format!("systemctl restart {unit} [on {host}]")]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.call.text("host").unwrap_or("<host>");
+    let unit = unit_of(on).unwrap_or_else(|_| on.call.text("service").unwrap_or("<service>"));
+    vec![format!("systemctl restart {unit} [on {host}]")]
 }
 
 fn process_identity_value(main: Option<ProcessIdentity>) -> Value {

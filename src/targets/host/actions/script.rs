@@ -9,8 +9,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, optional_arg, required_arg},
     host::process::{
@@ -34,86 +32,71 @@ const OUTPUT_BYTES_MAX: usize = REPLY_BYTES_MAX;
 /// A limit that exceeds any step's timeout, so that only the step's own timeout applies.
 const UNBOUNDED_TIMEOUT: Duration = Duration::from_hours(48);
 
-/// `host.run`.
-#[derive(Debug)]
-pub(super) struct RunHostCommand;
+pub(super) fn action() -> Action {
+    let changes = "What the program may change. With `nothing`, it must be safe to run twice: it is run again if \
+        its result is lost.";
+    let spec = ActionSpec::new(
+        "host.run",
+        ChangeScope::Data,
+        OnResume::Park,
+        "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run, and \
+         `json` is stdout parsed as JSON. On timeout, the program and all processes that it started are killed.",
+    )
+    .with_args(vec![
+        required_arg("host", ArgType::Host, "The host to run the program on."),
+        required_arg(
+            "argv",
+            ArgType::Argv,
+            "The absolute path of the program, followed by its arguments. No shell is used. Do not pass \
+             secrets here; pass the path of a file that holds them.",
+        ),
+        required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+        optional_arg(
+            "expect_code",
+            ArgType::Int,
+            "The exit code that means success. Defaults to 0.",
+        ),
+    ])
+    .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+    .replies_with_json_in("stdout")
+    .changes_declared_in("changes");
+    Action::new(spec, run_host_command)
+        .with_probe(probe_effect)
+        .on_host()
+        .with_lock(lock_path)
+        .runs_programs(|call| argv(call).into_iter().take(1).map(PathBuf::from).collect())
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for RunHostCommand {
-    fn spec(&self) -> ActionSpec {
-        let changes = "What the program may change. With `nothing`, it must be safe to run twice: it is run again if \
-            its result is lost.";
-        ActionSpec::new(
-            "host.run",
-            ChangeScope::Data,
-            OnResume::Park,
-            "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run, and \
-             `json` is stdout parsed as JSON. On timeout, the program and all processes that it started are killed.",
-        )
-        .with_args(vec![
-            required_arg("host", ArgType::Host, "The host to run the program on."),
-            required_arg(
-                "argv",
-                ArgType::Argv,
-                "The absolute path of the program, followed by its arguments. No shell is used. Do not pass \
-                 secrets here; pass the path of a file that holds them.",
-            ),
-            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-            optional_arg(
-                "expect_code",
-                ArgType::Int,
-                "The exit code that means success. Defaults to 0.",
-            ),
-        ])
-        .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
-        .replies_with_json_in("stdout")
-        .changes_declared_in("changes")
-    }
+async fn run_host_command(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    run(on.call, on.may_change()?).await
+}
 
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
+async fn probe_effect(on: ActionContext<'_>) -> Result<InterruptedCallStatus, Failure> {
+    let program = argv(on.call).into_iter().next().unwrap_or_default();
+    Ok(InterruptedCallStatus::Unknown(format!(
+        "{program} was interrupted, and quorate cannot tell how far it got"
+    )))
+}
 
-    /// Programs that make changes run one at a time per host. A retry first waits for any processes left by the last
-    /// attempt.
-    fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
-        if changes == ChangeScope::Nothing {
-            return Ok(None);
-        }
-        let dir = if on.cluster.has_etcd() {
-            on.cluster.etcd.backups.dir.clone()
-        } else {
-            crate::host::storage::lock::runtime_dir()
-        };
-        let locks = dir.join(".run").join(on.cluster.name.as_str());
-        Ok(Some(locks.join(on.host()?.as_str())))
+/// Programs that make changes run one at a time per host. A retry first waits for any processes left by the last
+/// attempt.
+fn lock_path(on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
+    if !on.may_change()? {
+        return Ok(None);
     }
+    let dir = if on.cluster.has_etcd() {
+        on.cluster.etcd.backups.dir.clone()
+    } else {
+        crate::host::storage::lock::runtime_dir()
+    };
+    let locks = dir.join(".run").join(on.cluster.name.as_str());
+    Ok(Some(locks.join(on.host()?.as_str())))
+}
 
-    fn named_programs(&self, call: &Call) -> Vec<PathBuf> {
-        argv(call).into_iter().take(1).map(PathBuf::from).collect()
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
-        run(on.call, changes != ChangeScope::Nothing).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        _before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let program = argv(on.call).into_iter().next().unwrap_or_default();
-        Ok(InterruptedCallStatus::Unknown(format!(
-            "{program} was interrupted, and quorate cannot tell how far it got"
-        )))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.call.text("host").unwrap_or("<host>");
-        vec![format!("{} [on {host}]", format_shell_command(&argv(on.call)))]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.call.text("host").unwrap_or("<host>");
+    vec![format!("{} [on {host}]", format_shell_command(&argv(on.call)))]
 }
 
 /// The command of a call.
@@ -298,7 +281,7 @@ mod tests {
 
     #[test]
     fn truncated_stdout_is_not_parsed() {
-        let traits = ActionTraits::from(&RunHostCommand.spec());
+        let traits = ActionTraits::from(&action().spec);
         let decode = |stdout: &str| {
             let stored = serde_json::json!({"stdout": truncate_output(stdout), "stderr": ""});
             traits.decode_output(&stored).unwrap().to_json()

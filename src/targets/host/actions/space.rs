@@ -1,12 +1,10 @@
 //! `host.file.free_space`.
 
-use async_trait::async_trait;
-
 use quorate_domain::{
     base::text,
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, ArgType, CallSuccess, Failure, Role},
         expr::{Type, Value},
     },
 };
@@ -23,54 +21,42 @@ use crate::{
 
 const MB: u64 = 1_000_000;
 
-/// `host.file.free_space`.
-#[derive(Debug)]
-pub(super) struct FreeSpace;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.file.free_space",
+        "Reads the free space on the member's data and backup disks. `enough` is true if both have \
+         `etcd.backups.min_free` times the size of the data free. `backups_enough` checks only the backup \
+         disk, which counts as full if it is read-only. If the data disk is too small for `database`, `lacks` \
+         describes the shortfall.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        optional_arg(
+            "database",
+            ArgType::Int,
+            "The size in bytes of the database that the member will receive when it joins.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("free_bytes", Type::Int),
+        ("data_bytes", Type::Int),
+        ("data_free_bytes", Type::Int),
+        ("enough", Type::Bool),
+        ("backups_enough", Type::Bool),
+        ("lacks", Type::Str),
+    ]))
+    .reports_data_size_in("data_bytes")
+    .with_role(Role::ReadSpace);
+    Action::new(spec, read_free_space).on_host()
+}
 
-#[async_trait]
-impl Action for FreeSpace {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.file.free_space",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the free space on the member's data and backup disks. `enough` is true if both have \
-             `etcd.backups.min_free` times the size of the data free. `backups_enough` checks only the backup \
-             disk, which counts as full if it is read-only. If the data disk is too small for `database`, `lacks` \
-             describes the shortfall.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            optional_arg(
-                "database",
-                ArgType::Int,
-                "The size in bytes of the database that the member will receive when it joins.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("free_bytes", Type::Int),
-            ("data_bytes", Type::Int),
-            ("data_free_bytes", Type::Int),
-            ("enough", Type::Bool),
-            ("backups_enough", Type::Bool),
-            ("lacks", Type::Str),
-        ]))
-        .reports_data_size_in("data_bytes")
-        .with_role(Role::ReadSpace)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let places = on.data_paths()?;
-        let backups = &on.cluster.etcd.backups;
-        let (dir, factor) = (backups.dir.clone(), backups.min_free_factor);
-        let database = on.call.int("database").map(|bytes| bytes.try_into().unwrap_or(0));
-        run_blocking(move |_| free_space(&places, &dir, factor, database)).await
-    }
+async fn read_free_space(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let places = on.data_paths()?;
+    let backups = &on.cluster.etcd.backups;
+    let (dir, factor) = (backups.dir.clone(), backups.min_free_factor);
+    let database = on.call.int("database").map(|bytes| bytes.try_into().unwrap_or(0));
+    run_blocking(move |_| free_space(&places, &dir, factor, database)).await
 }
 
 /// Measures free space. A copy goes to the backup disk and a restore to the data disk, so the smaller value counts.

@@ -8,8 +8,6 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-
 use super::{
     args::current_overrides,
     data::restored,
@@ -66,102 +64,89 @@ const MIN_UPTIME: Duration = Duration::from_millis(300);
 /// The tolerance when comparing a process's start time with the server's clock.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// `host.service.start`.
-#[derive(Debug)]
-pub(super) struct StartMember;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.start",
+        ChangeScope::Service,
+        OnResume::Probe,
+        "Starts the member with any argument overrides. Refuses to start a member without data unless it is \
+         joining an existing cluster.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![
+        member_arg(),
+        optional_arg(
+            "masked",
+            ArgType::Word(&["refuse", "unmask"]),
+            "How to treat a masked service: refuse (default) or unmask. Use unmask at a point of no return, \
+             where a reboot between separate unmask and start steps could start the member. If the service \
+             does not come up, it is masked again.",
+        ),
+        optional_arg(
+            "disabled",
+            ArgType::Word(&["start", "refuse"]),
+            "How to treat a disabled unit: start (default) or refuse. Use refuse in case an operator has \
+             disabled the unit since it was last checked.",
+        ),
+        optional_arg(
+            "beside",
+            ArgType::list(ArgType::Text),
+            "The IDs of the other voters. The start is refused if the member's data lists none of them: the \
+             member was forced into a new cluster and would make them exit.",
+        ),
+        optional_arg(
+            "ended_by",
+            ArgType::Word(ENDED_BY_VALUES),
+            "The `ended_by` output of host.service.stop. After `crash`, the member is handed back to its \
+             service manager and does not have to stay up. This does not apply to members started by custom \
+             commands.",
+        ),
+    ])
+    .with_output(Type::record([("pid", Type::Int), ("started_at", Type::Time)]))
+    .undone_by("host.service.stop")
+    .starts_member()
+    .with_role(Role::Start);
+    Action::new(spec, start_member)
+        .with_before_state(read_before_state)
+        .with_probe(probe_earlier_start)
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for StartMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.start",
-            ChangeScope::Service,
-            OnResume::Probe,
-            "Starts the member with any argument overrides. Refuses to start a member without data unless it is \
-             joining an existing cluster.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![
-            member_arg(),
-            optional_arg(
-                "masked",
-                ArgType::Word(&["refuse", "unmask"]),
-                "How to treat a masked service: refuse (default) or unmask. Use unmask at a point of no return, \
-                 where a reboot between separate unmask and start steps could start the member. If the service \
-                 does not come up, it is masked again.",
-            ),
-            optional_arg(
-                "disabled",
-                ArgType::Word(&["start", "refuse"]),
-                "How to treat a disabled unit: start (default) or refuse. Use refuse in case an operator has \
-                 disabled the unit since it was last checked.",
-            ),
-            optional_arg(
-                "beside",
-                ArgType::List(Box::new(ArgType::Text)),
-                "The IDs of the other voters. The start is refused if the member's data lists none of them: the \
-                 member was forced into a new cluster and would make them exit.",
-            ),
-            optional_arg(
-                "ended_by",
-                ArgType::Word(ENDED_BY_VALUES),
-                "The `ended_by` output of host.service.stop. After `crash`, the member is handed back to its \
-                 service manager and does not have to stay up. This does not apply to members started by custom \
-                 commands.",
-            ),
-        ])
-        .with_output(Type::record([("pid", Type::Int), ("started_at", Type::Time)]))
-        .undone_by("host.service.stop")
-        .starts_member()
-        .with_role(Role::Start)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let process = running_process(on.member()?, STATUS_TIMEOUT).await?;
+    let log = match &process {
+        Some(_) => None, // a running member's WAL changes while it is read
+        // An unreadable WAL gets a value that matches no fingerprint. If this step is interrupted,
+        // `probe_earlier_start` then cannot conclude that the member never ran.
+        None => wal_fingerprint(&on.data_paths()?)
+            .await
+            .unwrap_or_else(|failure| Some(format!("unread: {}", failure.message))),
+    };
+    let log = log.map(|log| ("log", Value::str(log)));
+    Ok(Value::map(process_journal_fields(process.as_ref()).chain(log)))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let process = running_process(on.member()?, STATUS_TIMEOUT).await?;
-        let log = match &process {
-            Some(_) => None, // a running member's WAL changes while it is read
-            // An unreadable WAL gets a value that matches no fingerprint. If this step is interrupted,
-            // `probe_earlier_start` then cannot conclude that the member never ran.
-            None => wal_fingerprint(&on.data_paths()?)
-                .await
-                .unwrap_or_else(|failure| Some(format!("unread: {}", failure.message))),
-        };
-        let log = log.map(|log| ("log", Value::str(log)));
-        Ok(Value::map(process_journal_fields(process.as_ref()).chain(log)))
+async fn start_member(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let started = if should_unmask(on) {
+        Box::pin(unmask_and_start(on)).await
+    } else {
+        Box::pin(start(on)).await
+    };
+    match started {
+        Err(failure) if failure.kind == ErrorKind::Tool => Err(with_disk_cause(on, failure).await),
+        started => started,
     }
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let started = if should_unmask(on) {
-            Box::pin(unmask_and_start(on)).await
-        } else {
-            Box::pin(start(on)).await
-        };
-        match started {
-            Err(failure) if failure.kind == ErrorKind::Tool => {
-                Err(with_disk_cause(on, failure).await)
-            }
-            started => started,
-        }
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        probe_earlier_start(on, before).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        let unmask =
-            service::manual_command(member, ServiceOperation::Unmask).filter(|_| should_unmask(on));
-        let start = service::manual_command(member, ServiceOperation::Start);
-        unmask
-            .into_iter()
-            .chain(start.map(|typed| format!("{typed} [with any argument overrides]")))
-            .collect()
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    let unmask =
+        service::manual_command(member, ServiceOperation::Unmask).filter(|_| should_unmask(on));
+    let start = service::manual_command(member, ServiceOperation::Start);
+    unmask
+        .into_iter()
+        .chain(start.map(|typed| format!("{typed} [with any argument overrides]")))
+        .collect()
 }
 
 /// Puts a full or read-only disk first in the message of a failed start.

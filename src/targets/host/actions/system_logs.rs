@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::try_join;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,7 @@ use crate::{
     dispatch::action::{Action, ActionContext, required_arg},
     host::{
         node::{find_host_service, unit},
-        remote::{self, HostRequest},
+        remote::{self, Access, HostRequest, Requirement},
         service::STATUS_TIMEOUT,
     },
 };
@@ -19,7 +18,7 @@ use quorate_domain::{
     host::KUBELET,
     inventory::{Cluster, HostService},
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, ArgType, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
@@ -31,34 +30,26 @@ const BYTES_MAX: usize = 8 * 1024;
 /// The timeout of the request to the agent. It exceeds that of `journalctl`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// `host.logs`.
-#[derive(Debug)]
-pub(super) struct ReadSystemLogs;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.logs",
+        "Reads the last 50 lines of a host's kernel log and of its kubelet's journal, at most 8 KiB of each.",
+    )
+    .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+    .with_output(Type::record([("kernel", Type::Str), ("kubelet", Type::Str)]));
+    Action::new(spec, read_system_logs)
+}
 
-#[async_trait]
-impl Action for ReadSystemLogs {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.logs",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the last 50 lines of a host's kernel log and of its kubelet's journal, at most 8 KiB of each.",
-        )
-        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-        .with_output(Type::record([("kernel", Type::Str), ("kubelet", Type::Str)]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let host = on.host()?;
-        let request = SystemLogsRequest(host.clone());
-        let SystemLogs { kernel, kubelet } =
-            remote::request_on_host(on.cluster, host, request, REQUEST_TIMEOUT).await?;
-        let output = Value::map([
-            ("kernel", Value::str(last_bytes(&kernel))),
-            ("kubelet", Value::str(last_bytes(&kubelet))),
-        ]);
-        Ok(CallSuccess { output, changed: false })
-    }
+async fn read_system_logs(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let host = on.host()?;
+    let request = SystemLogsRequest(host.clone());
+    let SystemLogs { kernel, kubelet } =
+        remote::request_on_host(on.cluster, host, request, REQUEST_TIMEOUT).await?;
+    let output = Value::map([
+        ("kernel", Value::str(last_bytes(&kernel))),
+        ("kubelet", Value::str(last_bytes(&kubelet))),
+    ]);
+    Ok(CallSuccess { output, changed: false })
 }
 
 /// The agent request for a host's logs. It is separate from the action so that an `agent.yaml` need not allow etcd's
@@ -76,14 +67,15 @@ pub(crate) struct SystemLogs {
 
 impl HostRequest for SystemLogsRequest {
     const NAME: &'static str = "system_logs";
+    const REQUIREMENT: Requirement = Requirement::Never;
     type Answer = SystemLogs;
 
     fn affected_members(&self) -> Vec<MemberName> {
         Vec::new()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        Some(Vec::new())
+    fn access(&self) -> Access {
+        Access::Nothing
     }
 
     async fn execute_locally(self, cluster: &Cluster, _: Duration) -> Result<SystemLogs, Failure> {

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     host::{
         process,
-        remote::{HostRequest, request_on_host},
+        remote::{Access, HostRequest, request_on_host},
         storage::files,
     },
     net::{expiry::first_certificate_in_file, http},
@@ -68,8 +68,8 @@ impl HostRequest for HostProbeRequest {
         Vec::new()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        Some(Vec::new()) // the probe covers only the services that the host's allowlists permit
+    fn access(&self) -> Access {
+        Access::Nothing
     }
 
     async fn execute_locally(

@@ -6,6 +6,16 @@
 
 use quorate_domain::rules::action::{ActionSpec, ArgType, Call};
 
+/// When an agent that lacks a request or an action counts as outdated. Using the feature there fails in any case, and
+/// asks for an upgrade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Requirement {
+    Always,
+    /// Only if the server is one of several replicas.
+    WithReplicas,
+    Never,
+}
+
 /// All features of an action.
 pub(crate) fn action_features(spec: &ActionSpec) -> Vec<String> {
     let mut features = vec![spec.name.to_owned()];

@@ -5,8 +5,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use super::HostRequest;
 use quorate_domain::{
-    base::id::MemberName,
+    base::id::{HostName, MemberName},
     inventory::{Cluster, Commands, ExtraArgsMethod, HostService, Member, Service},
     rules::action::{ErrorKind, Failure},
 };
@@ -26,7 +27,49 @@ pub struct HostAllowlists {
     pub may_reboot: bool,
 }
 
+/// What a request needs from the allowlists.
+#[derive(Debug)]
+pub(crate) enum Access {
+    /// etcd's tools, its backup directory and the request's members, and also these programs, paths and etcd flags.
+    Etcd { programs: Vec<PathBuf>, paths: Vec<PathBuf>, flags: Vec<String> },
+    /// A service other than etcd, such as the kubelet, by its host and name.
+    Service(HostName, String),
+    /// The permission to reboot the host.
+    Reboot,
+    /// Nothing. The request sees only the services that are allowed.
+    Nothing,
+}
+
+impl Access {
+    /// Only etcd's tools, its backup directory and the request's members.
+    pub(crate) const ETCD: Self =
+        Self::Etcd { programs: Vec::new(), paths: Vec::new(), flags: Vec::new() };
+}
+
 impl HostAllowlists {
+    /// Checks that a request is allowed, and returns the inventory entry without the disallowed services.
+    pub(crate) fn enforce(
+        &self,
+        cluster: &Cluster,
+        request: &impl HostRequest,
+    ) -> Result<Cluster, Failure> {
+        match request.access() {
+            Access::Etcd { programs, paths, flags } => {
+                self.check_members(cluster, &request.affected_members())?;
+                programs.iter().try_for_each(|program| self.check_program(program))?;
+                paths.iter().try_for_each(|path| self.check_path(path))?;
+                flags.iter().try_for_each(|name| self.check_etcd_flag(name))?;
+            }
+            Access::Service(host, name) => {
+                let service = cluster.hosts.get(&host).and_then(|host| host.services.get(&name));
+                service.into_iter().try_for_each(|service| self.check_service(service))?;
+            }
+            Access::Reboot => self.check_reboot()?,
+            Access::Nothing => {}
+        }
+        Ok(self.without_disallowed_services(cluster))
+    }
+
     /// Checks that a request about these members is allowed.
     pub(crate) fn check_members(
         &self,
@@ -46,7 +89,7 @@ impl HostAllowlists {
 
     /// Checks that a host service other than etcd is allowed. For a static pod, only its manifest's path must be
     /// allowed, although stopping the pod moves the manifest to a path outside the kubelet's folder.
-    pub(crate) fn check_service(&self, service: &HostService) -> Result<(), Failure> {
+    fn check_service(&self, service: &HostService) -> Result<(), Failure> {
         match service {
             HostService::Unit(unit) => self.deny_unless(self.units.contains(unit), "units", unit),
             HostService::Pod(manifest) => self.check_path(manifest),
@@ -54,7 +97,7 @@ impl HostAllowlists {
     }
 
     /// The inventory entry without the disallowed services, so that a host probe still reports the others.
-    pub(crate) fn without_disallowed_services(&self, cluster: &Cluster) -> Cluster {
+    fn without_disallowed_services(&self, cluster: &Cluster) -> Cluster {
         let mut cluster = cluster.clone();
         for host in cluster.hosts.values_mut() {
             host.services.retain(|_, service| self.check_service(service).is_ok());
@@ -103,7 +146,7 @@ impl HostAllowlists {
 
     /// Checks that this etcd flag may be set. Only the flags for joining are allowed, because others can name files or
     /// weaken authentication.
-    pub(crate) fn check_etcd_flag(&self, name: &str) -> Result<(), Failure> {
+    fn check_etcd_flag(&self, name: &str) -> Result<(), Failure> {
         if name.starts_with("initial-") {
             return Ok(());
         }
@@ -115,7 +158,7 @@ impl HostAllowlists {
     }
 
     /// Checks that the host may be rebooted.
-    pub(crate) fn check_reboot(&self) -> Result<(), Failure> {
+    fn check_reboot(&self) -> Result<(), Failure> {
         if self.may_reboot {
             return Ok(());
         }
@@ -127,11 +170,11 @@ impl HostAllowlists {
 
     fn deny_unless(
         &self,
-        is: bool,
+        is_allowed: bool,
         list: &str,
         what: &dyn std::fmt::Display,
     ) -> Result<(), Failure> {
-        if is {
+        if is_allowed {
             return Ok(());
         }
         let file = self.file.display();
@@ -172,22 +215,27 @@ mod tests {
             failure.message
         };
         assert_eq!(limits.check_members(&cluster, &m1), Ok(()));
-        let said = denied(|one| one.etcd.members[0].data_dir = "/var/lib/etcd/../../../etc".into());
-        assert!(said.contains("/etc/quorate/agent.yaml") && said.contains("`paths`"), "{said}");
-        denied(|one| one.etcd.members[0].data_dir = "/var/lib/etcd-other".into());
-        denied(|one| one.etcd.members[0].wal_dir = Some("/home".into()));
-        denied(|one| one.etcd.backups.dir = "/".into());
-        denied(|one| one.etcd.tools.etcd = "/bin/sh".into());
-        denied(|one| {
+        let message = denied(|cluster| {
+            cluster.etcd.members[0].data_dir = "/var/lib/etcd/../../../etc".into()
+        });
+        assert!(
+            message.contains("/etc/quorate/agent.yaml") && message.contains("`paths`"),
+            "{message}"
+        );
+        denied(|cluster| cluster.etcd.members[0].data_dir = "/var/lib/etcd-other".into());
+        denied(|cluster| cluster.etcd.members[0].wal_dir = Some("/home".into()));
+        denied(|cluster| cluster.etcd.backups.dir = "/".into());
+        denied(|cluster| cluster.etcd.tools.etcd = "/bin/sh".into());
+        denied(|cluster| {
             let args = ExtraArgsMethod::EnvFile("/etc/shadow".into());
-            one.etcd.members[0].service =
+            cluster.etcd.members[0].service =
                 Service::Systemd(SystemdUnit { name: "etcd.service".into(), args });
         });
-        denied(|one| {
+        denied(|cluster| {
             let unit = SystemdUnit { name: "ssh.service".into(), args: ExtraArgsMethod::DropIn };
-            one.etcd.members[0].service = Service::Systemd(unit);
+            cluster.etcd.members[0].service = Service::Systemd(unit);
         });
-        denied(|one| one.etcd.members[0].service = one.etcd.members[1].service.clone());
+        denied(|cluster| cluster.etcd.members[0].service = cluster.etcd.members[1].service.clone());
     }
     /// Covers requirements E2, C15 (tests/README.md).
     #[test]

@@ -14,13 +14,15 @@ mod open;
 pub mod push;
 mod refusal;
 
-use std::{fs, future::Future, path::PathBuf, sync::OnceLock, time::Duration};
+use std::{fs, future::Future, sync::OnceLock, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 pub use self::{addresses::addresses, limits::HostAllowlists};
-pub(crate) use self::{addresses::all_addresses, link::AgentRequestError};
+pub(crate) use self::{
+    addresses::all_addresses, features::Requirement, limits::Access, link::AgentRequestError,
+};
 use crate::dispatch::deadline::RunningWorkGuard;
 use quorate_domain::{
     base::id::{HostName, MemberName},
@@ -30,40 +32,25 @@ use quorate_domain::{
 
 /// A request that reads or changes something on a host.
 ///
-/// An implementation may use only the cluster's inventory entry and the host that it runs on.
+/// An implementation may use only the cluster's inventory entry and the host that it runs on. An agent answers it
+/// once it is listed in `dispatch::agent_requests`.
 pub(crate) trait HostRequest: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The request's name in the agent protocol.
     const NAME: &'static str;
     /// Whether the request changes something. If so, the response comes only after everything that it started has
     /// ended.
     const HAS_SIDE_EFFECTS: bool = false;
-    /// Whether the request reboots the host, which an `agent.yaml` must allow explicitly.
-    const REBOOTS_HOST: bool = false;
+    /// When an agent that lacks the request counts as outdated.
+    const REQUIREMENT: Requirement = Requirement::Always;
     /// The response type.
     type Answer: Serialize + DeserializeOwned + Send;
 
     /// The members whose files and processes the request touches.
     fn affected_members(&self) -> Vec<MemberName>;
 
-    /// The services other than etcd, such as the kubelet, that the request touches, by host and name. `None` for a
-    /// request about etcd.
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        None
-    }
-
-    /// The programs that the request runs, apart from etcd's tools and the members' own commands.
-    fn programs_to_run(&self) -> Vec<PathBuf> {
-        Vec::new()
-    }
-
-    /// The paths that the request uses, apart from those of the members and the backups.
-    fn paths_to_use(&self) -> Vec<PathBuf> {
-        Vec::new()
-    }
-
-    /// The etcd flags that the request sets on a member.
-    fn etcd_flags_to_set(&self) -> Vec<String> {
-        Vec::new()
+    /// What the host's `agent.yaml` must allow.
+    fn access(&self) -> Access {
+        Access::ETCD
     }
 
     /// The features (action, argument and keyword names) that an agent must support, besides the request's name.
@@ -91,10 +78,10 @@ const MAX_SEND_ATTEMPTS: u8 = 3;
 pub(crate) async fn request_on_host<Q: HostRequest>(
     cluster: &Cluster,
     host: &HostName,
-    question: Q,
+    request: Q,
     limit: Duration,
 ) -> Result<Q::Answer, Failure> {
-    try_request_on_host(cluster, host, question, limit)
+    try_request_on_host(cluster, host, request, limit)
         .await
         .map_err(AgentRequestError::into_failure)
 }
@@ -103,7 +90,7 @@ pub(crate) async fn request_on_host<Q: HostRequest>(
 pub(crate) async fn try_request_on_host<Q: HostRequest>(
     cluster: &Cluster,
     host: &HostName,
-    question: Q,
+    request: Q,
     limit: Duration,
 ) -> Result<Q::Answer, AgentRequestError> {
     // A member without a host must not be mistaken for one on this machine.
@@ -112,29 +99,29 @@ pub(crate) async fn try_request_on_host<Q: HostRequest>(
         return Err(AgentRequestError::Unasked(Failure::new(ErrorKind::Invalid, message)));
     }
     if remote_transport(cluster, host).is_none() {
-        return question.execute_locally(cluster, limit).await.map_err(AgentRequestError::Failed);
+        return request.execute_locally(cluster, limit).await.map_err(AgentRequestError::Failed);
     }
     for _ in 1..MAX_SEND_ATTEMPTS {
-        match send(cluster, host, &question, limit).await {
+        match send(cluster, host, &request, limit).await {
             Err(AgentRequestError::Lost(_, under_way)) => RunningWorkGuard::mark_ended(under_way),
             answer => return answer,
         }
     }
-    send(cluster, host, &question, limit).await
+    send(cluster, host, &request, limit).await
 }
 
 /// Opens the connection to a host's agent in advance, ignoring errors.
 pub(crate) async fn connect(cluster: &Cluster, host: &HostName) {
-    if let Some(way) = remote_transport(cluster, host) {
-        link::link_for_transport(way).get_or_connect().await.ok();
+    if let Some(transport) = remote_transport(cluster, host) {
+        link::link_for_transport(transport).get_or_connect().await.ok();
     }
 }
 
 /// Fails if a new connection to the host could not be opened.
 pub(crate) async fn check_can_connect(cluster: &Cluster, host: &HostName) -> Result<(), Failure> {
-    let Some(way) = remote_transport(cluster, host) else { return Ok(()) };
+    let Some(transport) = remote_transport(cluster, host) else { return Ok(()) };
     // Allow for a slow login, but stay bounded, because the preflight check has its own timeout.
-    link::link_for_transport(way)
+    link::link_for_transport(transport)
         .check_can_reconnect(cluster.probe_timeout * 2 + Duration::from_secs(20))
         .await
 }
@@ -145,8 +132,8 @@ pub(crate) async fn require_features(
     host: &HostName,
     features: impl IntoIterator<Item = String>,
 ) -> Result<(), Failure> {
-    let Some(way) = remote_transport(cluster, host) else { return Ok(()) };
-    link::link_for_transport(way).get_or_connect().await?.require_features(features)
+    let Some(transport) = remote_transport(cluster, host) else { return Ok(()) };
+    link::link_for_transport(transport).get_or_connect().await?.require_features(features)
 }
 
 /// The identity of a running machine.
@@ -171,7 +158,7 @@ impl MachineIdentity {
 pub(crate) fn machine_identity(cluster: &Cluster, host: &HostName) -> Option<MachineIdentity> {
     static LOCAL_MACHINE: OnceLock<Option<MachineIdentity>> = OnceLock::new();
     match remote_transport(cluster, host) {
-        Some(way) => link::link_for_transport(way).machine(),
+        Some(transport) => link::link_for_transport(transport).machine(),
         None => *LOCAL_MACHINE.get_or_init(|| MachineIdentity::parse(&machine_id(), &boot_id())),
     }
 }
@@ -181,10 +168,10 @@ pub(crate) async fn identify_machine(
     cluster: &Cluster,
     host: &HostName,
 ) -> Result<Option<MachineIdentity>, Failure> {
-    let Some(way) = remote_transport(cluster, host) else {
+    let Some(transport) = remote_transport(cluster, host) else {
         return Ok(machine_identity(cluster, host));
     };
-    let open = link::link_for_transport(way).connection_within(cluster.probe_timeout).await;
+    let open = link::link_for_transport(transport).connection_within(cluster.probe_timeout).await;
     Ok(open
         .map_err(|failed| failed.with_host_name(host).into_failure().before_any_change())?
         .machine)
@@ -203,23 +190,23 @@ pub(crate) fn machine_id() -> String {
 
 /// The transport to a host's agent; `None` if the host is this machine.
 pub(crate) fn remote_transport<'c>(cluster: &'c Cluster, host: &HostName) -> Option<&'c Transport> {
-    let way = &cluster.hosts.get(host)?.transport;
-    (*way != Transport::Local).then_some(way)
+    let transport = &cluster.hosts.get(host)?.transport;
+    (*transport != Transport::Local).then_some(transport)
 }
 
 /// Sends a request to a host's agent, without retries.
 pub(crate) async fn send<Q: HostRequest>(
     cluster: &Cluster,
     host: &HostName,
-    question: &Q,
+    request: &Q,
     limit: Duration,
 ) -> Result<Q::Answer, AgentRequestError> {
-    let Some(way) = remote_transport(cluster, host) else {
+    let Some(transport) = remote_transport(cluster, host) else {
         let message = format!("{host} has no agent");
         return Err(AgentRequestError::Unasked(Failure::new(ErrorKind::Invalid, message)));
     };
-    let link = link::link_for_transport(way);
-    crate::epoch::while_leading(std::pin::pin!(link.send_request(cluster, question, limit)))
+    let link = link::link_for_transport(transport);
+    crate::epoch::while_leading(std::pin::pin!(link.send_request(cluster, request, limit)))
         .await
         .map_err(|failed| failed.with_host_name(host))
 }

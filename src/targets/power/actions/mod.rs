@@ -4,8 +4,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-
 use super::{
     Switch,
     controller::{Controller, STATUS_TIMEOUT},
@@ -30,8 +28,8 @@ const SWITCH_TIMEOUT: Duration = Duration::from_mins(5);
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// All actions of this module.
-pub(crate) fn all() -> Vec<Box<dyn Action>> {
-    vec![Box::new(ReadPower), Box::new(SwitchPower::off()), Box::new(SwitchPower::on())]
+pub(crate) fn all() -> Vec<Action> {
+    vec![read_power_action(), power_off_action(), power_on_action()]
 }
 
 fn host_args() -> Vec<ArgSpec> {
@@ -42,59 +40,48 @@ fn controller_of(on: ActionContext<'_>) -> Result<Controller<'_>, Failure> {
     Controller::of_host(on.cluster, on.host()?)
 }
 
-/// The `power.status` action.
-#[derive(Debug)]
-struct ReadPower;
-
-#[async_trait]
-impl Action for ReadPower {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "power.status",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads a host's power state from its controller, and the system UUID if the controller reports one. \
-             Fails if there is no clear answer.",
-        )
-        .with_args(host_args())
-        .with_output(Type::record([
-            ("host", Type::Str),
-            ("state", Type::Word(PowerState::LABELS)),
-            ("system_uuid", Type::Str),
-        ]))
-        .with_timeout(STATUS_ACTION_TIMEOUT)
-        .with_role(Role::ReadPower)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
-        let mut output = vec![
-            ("host", Value::str(on.host()?.as_str())),
-            ("state", Value::str(status.state.label())),
-        ];
-        output.extend(status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string()))));
-        Ok(CallSuccess { output: Value::map(output), changed: false })
-    }
+fn read_power_action() -> Action {
+    let spec = ActionSpec::read_only(
+        "power.status",
+        "Reads a host's power state from its controller, and the system UUID if the controller reports one. \
+         Fails if there is no clear answer.",
+    )
+    .with_args(host_args())
+    .with_output(Type::record([
+        ("host", Type::Str),
+        ("state", Type::Word(PowerState::LABELS)),
+        ("system_uuid", Type::Str),
+    ]))
+    .with_timeout(STATUS_ACTION_TIMEOUT)
+    .with_role(Role::ReadPower);
+    Action::new(spec, read_power)
 }
 
-/// The `power.off` and `power.on` actions.
-#[derive(Debug)]
-struct SwitchPower {
-    spec: ActionSpec,
-    to: Switch,
+async fn read_power(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
+    let mut output = vec![
+        ("host", Value::str(on.host()?.as_str())),
+        ("state", Value::str(status.state.label())),
+    ];
+    output.extend(status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string()))));
+    Ok(CallSuccess { output: Value::map(output), changed: false })
 }
 
-impl SwitchPower {
-    fn off() -> Self {
-        let help = "Cuts a host's power without a shutdown. Succeeds only once its controller reports it as off.";
-        let spec = switch_spec("power.off", Role::PowerOff, help);
-        Self { spec: spec.disrupts_node().writes_survive_rollback(), to: Switch::Off }
-    }
+fn power_off_action() -> Action {
+    let help = "Cuts a host's power without a shutdown. Succeeds only once its controller reports it as off.";
+    let spec = switch_spec("power.off", Role::PowerOff, help);
+    let act = async |on: ActionContext<'_>, before: &Value| switch(on, Switch::Off, before).await;
+    Action::new(spec.disrupts_node().writes_survive_rollback(), act)
+        .with_before_state(read_before_state)
+        .with_commands(|on| commands(on, Switch::Off))
+}
 
-    fn on() -> Self {
-        let help = "Switches a host on. Succeeds once its controller reports it as on, without waiting for it to boot.";
-        Self { spec: switch_spec("power.on", Role::PowerOn, help), to: Switch::On }
-    }
+fn power_on_action() -> Action {
+    let help = "Switches a host on. Succeeds once its controller reports it as on, without waiting for it to boot.";
+    let act = async |on: ActionContext<'_>, before: &Value| switch(on, Switch::On, before).await;
+    Action::new(switch_spec("power.on", Role::PowerOn, help), act)
+        .with_before_state(read_before_state)
+        .with_commands(|on| commands(on, Switch::On))
 }
 
 fn switch_spec(name: &'static str, role: Role, help: &'static str) -> ActionSpec {
@@ -105,37 +92,30 @@ fn switch_spec(name: &'static str, role: Role, help: &'static str) -> ActionSpec
         .with_role(role)
 }
 
-#[async_trait]
-impl Action for SwitchPower {
-    fn spec(&self) -> ActionSpec {
-        self.spec.clone()
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
+    Ok(Value::map([("state", Value::str(status.state.label()))]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
-        Ok(Value::map([("state", Value::str(status.state.label()))]))
+async fn switch(on: ActionContext<'_>, to: Switch, before: &Value) -> Result<CallSuccess, Failure> {
+    let mut controller = controller_of(on)?;
+    // `before` is from the first attempt and may be old, so it cannot replace a read.
+    let was_done = before.get("state").and_then(Value::as_str) == Some(to.label());
+    let is_done = was_done && controller.status(STATUS_TIMEOUT).await?.state == to.state();
+    if !is_done {
+        let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
+        controller.switch(to, left.saturating_sub(DEADLINE_MARGIN)).await?;
     }
+    let at = Value::Time(jiff::Timestamp::now().as_millisecond());
+    Ok(CallSuccess { output: Value::map([("at", at)]), changed: !is_done })
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let mut controller = controller_of(on)?;
-        // `before` is from the first attempt and may be old, so it cannot replace a read.
-        let was_done = before.get("state").and_then(Value::as_str) == Some(self.to.label());
-        let is_done = was_done && controller.status(STATUS_TIMEOUT).await?.state == self.to.state();
-        if !is_done {
-            let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
-            controller.switch(self.to, left.saturating_sub(DEADLINE_MARGIN)).await?;
+fn commands(on: ActionContext<'_>, to: Switch) -> Vec<String> {
+    let (host, state) = (on.call.text("host").unwrap_or("<host>"), to.label());
+    vec![match controller_of(on) {
+        Ok(controller) => {
+            format!("{} [switches {host} {state}]", controller.equivalent_command(to))
         }
-        let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-        Ok(CallSuccess { output: Value::map([("at", at)]), changed: !is_done })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (host, state) = (on.call.text("host").unwrap_or("<host>"), self.to.label());
-        vec![match controller_of(on) {
-            Ok(controller) => {
-                format!("{} [switches {host} {state}]", controller.equivalent_command(self.to))
-            }
-            Err(_) => format!("{} {host}", self.spec.name),
-        }]
-    }
+        Err(_) => format!("{} {host}", on.call.action),
+    }]
 }

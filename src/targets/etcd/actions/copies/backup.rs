@@ -3,8 +3,6 @@
 
 use std::fs;
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg, optional_arg, required_arg},
     etcd::actions::{rehearse::remove_run_files, snapshot},
@@ -62,146 +60,125 @@ fn free_space_on_host(
     Ok(store.free_disk_space(retention, lacking)?.unwrap_or_default())
 }
 
-/// The `etcd.prune_backups` action.
-#[derive(Debug)]
-pub(crate) struct PruneBackups;
-
-#[async_trait]
-impl Action for PruneBackups {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            PRUNE_BACKUPS,
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Removes just enough of the member's backups for its backup disk to have `etcd.backups.min_free`. \
-             Spares the newest backup and the last one of each earlier history, and removes nothing if that \
-             would not free enough.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_backup_role(BackupRole::Prune)
-        .with_output(Type::record([("removed_runs", Type::list(Type::Str))]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (store, places) =
-            (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
-        let (retention, factor) = (retention_for(on), on.cluster.etcd.backups.min_free_factor);
-        run_blocking(move |_| {
-            let removed = free_space_on_host(&store, &retention, &places, factor)?;
-            let output = Value::map([removed_runs_field(&removed)]);
-            Ok(CallSuccess { output, changed: !removed.is_empty() })
-        })
-        .await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        let dir = MemberBackupStore::for_member(on.cluster, member).dir;
-        vec![format!("rm {0}/<oldest>.db {0}/<oldest>.json", dir.display())]
-    }
+pub(crate) fn prune_backups_action() -> Action {
+    let spec = ActionSpec::new(
+        PRUNE_BACKUPS,
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Removes just enough of the member's backups for its backup disk to have `etcd.backups.min_free`. \
+         Spares the newest backup and the last one of each earlier history, and removes nothing if that \
+         would not free enough.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_backup_role(BackupRole::Prune)
+    .with_output(Type::record([("removed_runs", Type::list(Type::Str))]));
+    Action::new(spec, prune_backups).optional_for_agents().with_commands(prune_backups_commands)
 }
 
-/// The `etcd.keep_backup` action.
-#[derive(Debug)]
-pub(crate) struct KeepBackup;
-
-#[async_trait]
-impl Action for KeepBackup {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.keep_backup",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Keeps this run's snapshot as a backup. Removes expired backups, then others until a repair has enough \
-             disk space (1.5 times `min_free`). Spares the last backup of each earlier history.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
-        .with_output(Type::record([
-            ("path", Type::Str),
-            ("backup_bytes", Type::Int),
-            ("removed", Type::Int),
-            ("removed_for_space", Type::Int),
-            ("removed_runs", Type::list(Type::Str)),
-        ]))
-        .with_backup_role(BackupRole::Store)
-        .reports_figures()
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (backups, places) =
-            (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
-        let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
-        let bytes = snapshot.get("bytes").cloned();
-        let bytes = bytes.ok_or_else(|| {
-            Failure::new(ErrorKind::Invalid, "`snapshot` is not the output of etcd.snapshot")
-        })?;
-        let (run, at) = (on.call.run, on.call.started_at);
-        let note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
-        // Leave 50% more free space than a repair needs, because the data grows and a repair prunes nothing.
-        let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
-        let retention = retention_for(on);
-        run_blocking(move |_| {
-            backups.put(&places.snapshot(), &note)?;
-            remove_run_files(&places)?;
-            let mut gone = backups.remove_expired(&retention)?;
-            let for_space = free_space_on_host(&backups, &retention, &places, factor)?;
-            gone.extend(&for_space);
-            let count = |runs: &[RunId]| Value::Int(i64::try_from(runs.len()).unwrap_or(i64::MAX));
-            let output = Value::map([
-                ("path", Value::str(backups.backup_path(run).to_string_lossy())),
-                ("backup_bytes", bytes),
-                ("removed", count(&gone)),
-                ("removed_for_space", count(&for_space)),
-                removed_runs_field(&gone),
-            ]);
-            Ok(CallSuccess { output, changed: true })
-        })
-        .await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
-        let to = MemberBackupStore::for_member(on.cluster, member).backup_path(on.call.run);
-        vec![format!("mv {} {}", places.snapshot().display(), to.display())]
-    }
+async fn prune_backups(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (store, places) =
+        (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
+    let (retention, factor) = (retention_for(on), on.cluster.etcd.backups.min_free_factor);
+    run_blocking(move |_| {
+        let removed = free_space_on_host(&store, &retention, &places, factor)?;
+        let output = Value::map([removed_runs_field(&removed)]);
+        Ok(CallSuccess { output, changed: !removed.is_empty() })
+    })
+    .await
 }
 
-/// The `etcd.take_backup` action.
-#[derive(Debug)]
-pub(crate) struct TakeBackup;
+fn prune_backups_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    let dir = MemberBackupStore::for_member(on.cluster, member).dir;
+    vec![format!("rm {0}/<oldest>.db {0}/<oldest>.json", dir.display())]
+}
 
-#[async_trait]
-impl Action for TakeBackup {
-    fn spec(&self) -> ActionSpec {
-        let help = "The full ID of the run that took the backup. If empty, the newest intact backup is used.";
-        ActionSpec::new(
-            "etcd.take_backup",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Verifies the checksum of a backup on the member's host, and uses that backup as this run's snapshot.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
-        .with_output(snapshot::snapshot_output_type())
-        .supplies_backup_as_survivor()
-        .reports_data_size_in("bytes")
-        .always_needs_approval()
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .leaves_files(RetainedFileKind::Copy)
-        .with_role(Role::TakeBackup)
-    }
+pub(crate) fn keep_backup_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.keep_backup",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Keeps this run's snapshot as a backup. Removes expired backups, then others until a repair has enough \
+         disk space (1.5 times `min_free`). Spares the last backup of each earlier history.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
+    .with_output(Type::record([
+        ("path", Type::Str),
+        ("backup_bytes", Type::Int),
+        ("removed", Type::Int),
+        ("removed_for_space", Type::Int),
+        ("removed_runs", Type::list(Type::Str)),
+    ]))
+    .with_backup_role(BackupRole::Store)
+    .reports_figures();
+    Action::new(spec, keep_backup).with_commands(keep_backup_commands)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        take_backup(on).await
-    }
+async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (backups, places) =
+        (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
+    let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
+    let bytes = snapshot.get("bytes").cloned();
+    let bytes = bytes.ok_or_else(|| {
+        Failure::new(ErrorKind::Invalid, "`snapshot` is not the output of etcd.snapshot")
+    })?;
+    let (run, at) = (on.call.run, on.call.started_at);
+    let note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
+    // Leave 50% more free space than a repair needs, because the data grows and a repair prunes nothing.
+    let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
+    let retention = retention_for(on);
+    run_blocking(move |_| {
+        backups.put(&places.snapshot(), &note)?;
+        remove_run_files(&places)?;
+        let mut gone = backups.remove_expired(&retention)?;
+        let for_space = free_space_on_host(&backups, &retention, &places, factor)?;
+        gone.extend(&for_space);
+        let count = |runs: &[RunId]| Value::Int(i64::try_from(runs.len()).unwrap_or(i64::MAX));
+        let output = Value::map([
+            ("path", Value::str(backups.backup_path(run).to_string_lossy())),
+            ("backup_bytes", bytes),
+            ("removed", count(&gone)),
+            ("removed_for_space", count(&for_space)),
+            removed_runs_field(&gone),
+        ]);
+        Ok(CallSuccess { output, changed: true })
+    })
+    .await
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
-        let from = MemberBackupStore::for_member(on.cluster, member).dir;
-        vec![format!("cp {}/<backup>.db {}", from.display(), places.snapshot().display())]
-    }
+fn keep_backup_commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let to = MemberBackupStore::for_member(on.cluster, member).backup_path(on.call.run);
+    vec![format!("mv {} {}", places.snapshot().display(), to.display())]
+}
+
+pub(crate) fn take_backup_action() -> Action {
+    let help =
+        "The full ID of the run that took the backup. If empty, the newest intact backup is used.";
+    let spec = ActionSpec::new(
+        "etcd.take_backup",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Verifies the checksum of a backup on the member's host, and uses that backup as this run's snapshot.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
+    .with_output(snapshot::snapshot_output_type())
+    .supplies_backup_as_survivor()
+    .reports_data_size_in("bytes")
+    .always_needs_approval()
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .leaves_files(RetainedFileKind::Copy)
+    .with_role(Role::TakeBackup);
+    Action::new(spec, take_backup).with_commands(take_backup_commands)
+}
+
+fn take_backup_commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let from = MemberBackupStore::for_member(on.cluster, member).dir;
+    vec![format!("cp {}/<backup>.db {}", from.display(), places.snapshot().display())]
 }
 
 async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -1,8 +1,6 @@
 //! `etcd.upload_backup` and `etcd.download_backup`. Both run on the server, which has the bucket's credentials.
 
-use std::{path::PathBuf, time::Duration};
-
-use async_trait::async_trait;
+use std::time::Duration;
 
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg, optional_arg},
@@ -47,107 +45,77 @@ fn uploaded_run(on: ActionContext<'_>) -> Result<RunId, Failure> {
     })
 }
 
-/// The `etcd.upload_backup` action.
-#[derive(Debug)]
-pub(crate) struct UploadBackup;
-
-#[async_trait]
-impl Action for UploadBackup {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.upload_backup",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Uploads a backup that `etcd.keep_backup` or `etcd.save_backup` kept to the bucket in \
-             `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
-             deleted causes only a warning.",
-        )
-        .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, "The full ID of the run that took the backup. By default, this run.")])
-        .with_output(Type::record([
-            ("url", Type::Str),
-            ("removed_runs", Type::list(Type::Str)),
-            ("warnings", Type::list(Type::Str)),
-        ]))
-        .with_backup_role(BackupRole::Upload)
-        .reports_figures()
-        .with_timeout(TRANSFER_TIMEOUT)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        false
-    }
-
-    fn lock_path(&self, _: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        Ok(None)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let run = uploaded_run(on)?;
-        let uploaded = Box::pin(upload(host_backups(on).await?, run, retention_for(on))).await?;
-        let warnings = uploaded.warnings.into_iter().map(Value::str).collect();
-        let fields = [
-            ("url", Value::str(uploaded.url)),
-            removed_runs_field(&uploaded.removed),
-            ("warnings", Value::list(warnings)),
-        ];
-        Ok(CallSuccess { output: Value::map(fields), changed: true })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
-        let run = uploaded_run(on).unwrap_or(on.call.run);
-        vec![format!(
-            "aws s3 cp {} {url}/",
-            MemberBackupStore::for_member(on.cluster, member).backup_path(run).display()
-        )]
-    }
+pub(crate) fn upload_backup_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.upload_backup",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Uploads a backup that `etcd.keep_backup` or `etcd.save_backup` kept to the bucket in \
+         `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
+         deleted causes only a warning.",
+    )
+    .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, "The full ID of the run that took the backup. By default, this run.")])
+    .with_output(Type::record([
+        ("url", Type::Str),
+        ("removed_runs", Type::list(Type::Str)),
+        ("warnings", Type::list(Type::Str)),
+    ]))
+    .with_backup_role(BackupRole::Upload)
+    .reports_figures()
+    .with_timeout(TRANSFER_TIMEOUT);
+    Action::new(spec, upload_backup).on_server().with_commands(upload_backup_commands)
 }
 
-/// The `etcd.download_backup` action.
-#[derive(Debug)]
-pub(crate) struct DownloadBackup;
+async fn upload_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let run = uploaded_run(on)?;
+    let uploaded = Box::pin(upload(host_backups(on).await?, run, retention_for(on))).await?;
+    let warnings = uploaded.warnings.into_iter().map(Value::str).collect();
+    let fields = [
+        ("url", Value::str(uploaded.url)),
+        removed_runs_field(&uploaded.removed),
+        ("warnings", Value::list(warnings)),
+    ];
+    Ok(CallSuccess { output: Value::map(fields), changed: true })
+}
 
-#[async_trait]
-impl Action for DownloadBackup {
-    fn spec(&self) -> ActionSpec {
-        let help =
-            "The ID of the run that took the backup. If empty, the newest intact backup is used.";
-        ActionSpec::new(
-            "etcd.download_backup",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
-             finds it. Refuses an object with the wrong size or checksum.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
-        .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
-        .with_timeout(TRANSFER_TIMEOUT)
-    }
+fn upload_backup_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
+    let run = uploaded_run(on).unwrap_or(on.call.run);
+    vec![format!(
+        "aws s3 cp {} {url}/",
+        MemberBackupStore::for_member(on.cluster, member).backup_path(run).display()
+    )]
+}
 
-    fn runs_on_member_host(&self) -> bool {
-        false
-    }
+pub(crate) fn download_backup_action() -> Action {
+    let help =
+        "The ID of the run that took the backup. If empty, the newest intact backup is used.";
+    let spec = ActionSpec::new(
+        "etcd.download_backup",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
+         finds it. Refuses an object with the wrong size or checksum.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
+    .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
+    .with_timeout(TRANSFER_TIMEOUT);
+    Action::new(spec, download_backup).on_server().with_commands(download_backup_commands)
+}
 
-    fn lock_path(&self, _: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        Ok(None)
-    }
+async fn download_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let wanted = on.call.text("backup").unwrap_or_default();
+    let found = download(host_backups(on).await?, wanted).await?;
+    let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
+    let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
+    Ok(CallSuccess { output, changed: found.changed })
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let wanted = on.call.text("backup").unwrap_or_default();
-        let found = download(host_backups(on).await?, wanted).await?;
-        let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
-        let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
-        Ok(CallSuccess { output, changed: found.changed })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
-        let dir = MemberBackupStore::for_member(on.cluster, member).dir;
-        ["db", "json"]
-            .map(|end| format!("aws s3 cp {url}/<backup>.{end} {}/", dir.display()))
-            .into()
-    }
+fn download_backup_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
+    let dir = MemberBackupStore::for_member(on.cluster, member).dir;
+    ["db", "json"].map(|end| format!("aws s3 cp {url}/<backup>.{end} {}/", dir.display())).into()
 }

@@ -10,7 +10,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
@@ -138,35 +137,29 @@ impl Drop for RehearsalDir {
     }
 }
 
-/// The `etcd.verify_snapshot` action.
-#[derive(Debug)]
-pub(crate) struct VerifySnapshot;
+pub(crate) fn verify_snapshot_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.verify_snapshot",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
+         Fails if the restored data differs from the member's.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, rehearse_restore)
+}
 
-#[async_trait]
-impl Action for VerifySnapshot {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.verify_snapshot",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
-             Fails if the restored data differs from the member's.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
-        .with_timeout(DATA_DIR_TIMEOUT)
+async fn rehearse_restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let stage = RehearsalDir::create(on).await?;
+    let verified = verify_snapshot(on, &stage).await;
+    stage.stop_copies_and_remove(1).await?;
+    if verified.is_err() {
+        let places = on.data_paths()?;
+        run_blocking(move |_| remove_run_files(&places)).await?;
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let stage = RehearsalDir::create(on).await?;
-        let verified = verify_snapshot(on, &stage).await;
-        stage.stop_copies_and_remove(1).await?;
-        if verified.is_err() {
-            let places = on.data_paths()?;
-            run_blocking(move |_| remove_run_files(&places)).await?;
-        }
-        verified.map(|()| done_without_output(false))
-    }
+    verified.map(|()| done_without_output(false))
 }
 
 async fn verify_snapshot(on: ActionContext<'_>, stage: &RehearsalDir) -> Result<(), Failure> {
@@ -189,45 +182,38 @@ async fn verify_snapshot(on: ActionContext<'_>, stage: &RehearsalDir) -> Result<
     Err(Failure::new(ErrorKind::Conflict, message))
 }
 
-/// The `etcd.drill` action.
-#[derive(Debug)]
-pub(crate) struct RunDrill;
+pub(crate) fn run_drill_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.drill",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
+         compares its members, and removes it.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),
+    ])
+    .with_output(Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]))
+    .reports_figures()
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, run_drill)
+}
 
-#[async_trait]
-impl Action for RunDrill {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.drill",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
-             compares its members, and removes it.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),
-        ])
-        .with_output(Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]))
-        .reports_figures()
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
-        let voters = voters
-            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9"))?;
-        let (behind, stage) =
-            (voter_revision_gap(on.cluster).await, RehearsalDir::create(on).await?);
-        let took = Box::pin(rehearse_rebuild(on, &stage, voters)).await;
-        stage.stop_copies_and_remove(voters).await?;
-        let places = on.data_paths()?;
-        run_blocking(move |_| remove_run_files(&places)).await?;
-        let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
-        let figures = [("recovery_ms", took), ("loss_revisions", behind)];
-        let output = Value::map(figures.map(|(name, figure)| (name, Value::Int(figure))));
-        Ok(CallSuccess { output, changed: false })
-    }
+async fn run_drill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
+    let voters = voters
+        .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9"))?;
+    let (behind, stage) = (voter_revision_gap(on.cluster).await, RehearsalDir::create(on).await?);
+    let took = Box::pin(rehearse_rebuild(on, &stage, voters)).await;
+    stage.stop_copies_and_remove(voters).await?;
+    let places = on.data_paths()?;
+    run_blocking(move |_| remove_run_files(&places)).await?;
+    let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
+    let figures = [("recovery_ms", took), ("loss_revisions", behind)];
+    let output = Value::map(figures.map(|(name, figure)| (name, Value::Int(figure))));
+    Ok(CallSuccess { output, changed: false })
 }
 
 /// The revision gap between the most and least advanced voters that answer.

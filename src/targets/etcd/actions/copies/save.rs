@@ -4,13 +4,8 @@
 //! The server has no `etcdutl`, so it cannot test a restore. It checks the stream's SHA-256 and reads every page of the
 //! database that is in use. The metadata has the member's own hash of its keys, as for any other backup.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -54,52 +49,37 @@ const NO_TOKEN_ADVICE: &str = ". quorate's token has expired or was lost in a re
     Leave the member running, and copy its data directory instead. To avoid this, authenticate with a client \
     certificate or raise the lifetime of etcd's tokens";
 
-/// The `etcd.save_backup` action.
-#[derive(Debug)]
-pub(crate) struct SaveBackup;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.save_backup",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
+         leader. If the disk lacks space, first removes just enough backups, as `etcd.prune_backups` does. \
+         Verifies the snapshot's checksum and structure, keeps it as a backup, and removes expired backups. \
+         Only for clusters that lack the capability `read_data`.",
+    )
+    .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
+    .with_output(Type::record([
+        ("path", Type::Str),
+        ("revision", Type::Int),
+        ("backup_bytes", Type::Int),
+        ("removed_runs", Type::list(Type::Str)),
+        ("removed_for_space", Type::Int),
+    ]))
+    .with_backup_role(BackupRole::Store)
+    .reports_figures()
+    .with_timeout(SAVE_TIMEOUT);
+    Action::new(spec, save_backup)
+        .on_server()
+        .with_lock(|on| Ok(Some(server_store(on)?.dir.join(".lock"))))
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for SaveBackup {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.save_backup",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
-             leader. If the disk lacks space, first removes just enough backups, as `etcd.prune_backups` does. \
-             Verifies the snapshot's checksum and structure, keeps it as a backup, and removes expired backups. \
-             Only for clusters that lack the capability `read_data`.",
-        )
-        .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
-        .with_output(Type::record([
-            ("path", Type::Str),
-            ("revision", Type::Int),
-            ("backup_bytes", Type::Int),
-            ("removed_runs", Type::list(Type::Str)),
-            ("removed_for_space", Type::Int),
-        ]))
-        .with_backup_role(BackupRole::Store)
-        .reports_figures()
-        .with_timeout(SAVE_TIMEOUT)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        false
-    }
-
-    fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        Ok(Some(server_store(on)?.dir.join(".lock")))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        save_backup(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(store)) = (on.member(), server_store(on)) else { return Vec::new() };
-        let to = store.backup_path(on.call.run);
-        vec![format!("etcdctl --endpoints {} snapshot save {}", member.client, to.display())]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(store)) = (on.member(), server_store(on)) else { return Vec::new() };
+    let to = store.backup_path(on.call.run);
+    vec![format!("etcdctl --endpoints {} snapshot save {}", member.client, to.display())]
 }
 
 /// The cluster's backups on the server. Fails if `etcd.backups.dir` is a directory on the members' hosts.

@@ -5,8 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, done_without_output, member_arg},
     etcd::actions::force,
@@ -32,83 +30,57 @@ use quorate_domain::{
 /// than the time limit of `probe_earlier_start` as a whole.
 const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The `etcd.scratch_start` action.
-#[derive(Debug)]
-pub(crate) struct ScratchStart;
-
-#[async_trait]
-impl Action for ScratchStart {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.scratch_start",
-            ChangeScope::OwnFiles,
-            OnResume::Probe,
-            "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
-             data can be read.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([
-            ("pid", Type::Int),
-            ("endpoint", Type::Str),
-            ("cluster_id", ETCD_ID_TYPE),
-            ("revision", Type::Int),
-            ("alone", Type::Bool),
-            ("commit_index", Type::Int),
-            ("discarded", Type::Int),
-        ]))
-        .undone_by("etcd.scratch_stop")
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        start_scratch_copy(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        _before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        probe_earlier_start(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        vec![format!(
-            "unshare --net {} --force-new-cluster --data-dir={}",
-            on.cluster.etcd.tools.etcd.display(),
-            places.copied_data("scratch").display()
-        )]
-    }
+pub(crate) fn scratch_start_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.scratch_start",
+        ChangeScope::OwnFiles,
+        OnResume::Probe,
+        "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
+         data can be read.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([
+        ("pid", Type::Int),
+        ("endpoint", Type::Str),
+        ("cluster_id", ETCD_ID_TYPE),
+        ("revision", Type::Int),
+        ("alone", Type::Bool),
+        ("commit_index", Type::Int),
+        ("discarded", Type::Int),
+    ]))
+    .undone_by("etcd.scratch_stop")
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, start_scratch_copy)
+        .with_probe(probe_earlier_start)
+        .with_commands(scratch_start_commands)
 }
 
-/// The `etcd.scratch_stop` action.
-#[derive(Debug)]
-pub(crate) struct ScratchStop;
+fn scratch_start_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(places) = on.data_paths() else { return Vec::new() };
+    vec![format!(
+        "unshare --net {} --force-new-cluster --data-dir={}",
+        on.cluster.etcd.tools.etcd.display(),
+        places.copied_data("scratch").display()
+    )]
+}
 
-#[async_trait]
-impl Action for ScratchStop {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.scratch_stop",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
-             disk has become read-only.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-    }
+pub(crate) fn scratch_stop_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.scratch_stop",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
+         disk has become read-only.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()]);
+    Action::new(spec, stop_scratch_copy).with_commands(scratch_stop_commands)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        stop_scratch_copy(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        vec![format!("rm -r {}", places.backup_dir().join("scratch").display())]
-    }
+fn scratch_stop_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(places) = on.data_paths() else { return Vec::new() };
+    vec![format!("rm -r {}", places.backup_dir().join("scratch").display())]
 }
 
 async fn stop_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -6,7 +6,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
 use ring::digest::{Context, SHA256};
 use tokio::io::AsyncWriteExt as _;
 
@@ -49,46 +48,36 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length of the SHA-256 that ends the stream.
 const CHECKSUM_BYTES: usize = 32;
 
-/// The `etcd.snapshot` action.
-#[derive(Debug)]
-pub(crate) struct TakeSnapshot;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.snapshot",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        optional_arg(
+            "of",
+            ArgType::Word(&["member", "scratch"]),
+            "The source of the snapshot: `member` (default) or its `scratch` copy.",
+        ),
+    ])
+    .with_output(snapshot_output_type())
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .leaves_files(RetainedFileKind::Copy)
+    .reports_data_size_in("bytes")
+    .with_role(Role::Snapshot);
+    Action::new(spec, take_snapshot).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for TakeSnapshot {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.snapshot",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            optional_arg(
-                "of",
-                ArgType::Word(&["member", "scratch"]),
-                "The source of the snapshot: `member` (default) or its `scratch` copy.",
-            ),
-        ])
-        .with_output(snapshot_output_type())
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .leaves_files(RetainedFileKind::Copy)
-        .reports_data_size_in("bytes")
-        .with_role(Role::Snapshot)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        take_snapshot(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
-        let scratch = on.call.text("of") == Some("scratch");
-        let from = if scratch { "<scratch copy>" } else { &member.client };
-        let to = places.snapshot();
-        vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let scratch = on.call.text("of") == Some("scratch");
+    let from = if scratch { "<scratch copy>" } else { &member.client };
+    let to = places.snapshot();
+    vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
 }
 
 /// The output type that describes a snapshot.

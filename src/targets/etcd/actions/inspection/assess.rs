@@ -1,7 +1,5 @@
 //! `etcd.assess`, which probes the cluster and records the readings in the journal.
 
-use async_trait::async_trait;
-
 use crate::{
     Depth,
     dispatch::action::{Action, ActionContext, empty_output},
@@ -10,42 +8,34 @@ use crate::{
 use quorate_domain::{
     base::time::Time,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.assess` action.
-#[derive(Debug)]
-pub(crate) struct AssessCluster;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.assess",
+        "Probes every member through every source and records the readings in the journal.",
+    )
+    // The output holds only the raw readings. Playbooks get the verdict from the engine's `etcd` variable.
+    .with_output(Type::Any);
+    Action::new(spec, assess_cluster)
+}
 
-#[async_trait]
-impl Action for AssessCluster {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.assess",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Probes every member through every source and records the readings in the journal.",
-        )
-        // The output holds only the raw readings. Playbooks get the verdict from the engine's `etcd` variable.
-        .with_output(Type::Any)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let connections = ProbeConnections::new(&on.cluster.etcd);
-        let evidence = probe::probe_cluster(
-            on.cluster,
-            Depth::Full,
-            &UnresponsiveSet::default(),
-            &connections,
-            &wall_clock_now,
-        )
-        .await;
-        let json = serde_json::to_value(&evidence).unwrap_or_default();
-        let evidence = Value::from_json(&json).unwrap_or_else(empty_output);
-        Ok(CallSuccess { output: Value::map([("evidence", evidence)]), changed: false })
-    }
+async fn assess_cluster(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let connections = ProbeConnections::new(&on.cluster.etcd);
+    let evidence = probe::probe_cluster(
+        on.cluster,
+        Depth::Full,
+        &UnresponsiveSet::default(),
+        &connections,
+        &wall_clock_now,
+    )
+    .await;
+    let json = serde_json::to_value(&evidence).unwrap_or_default();
+    let evidence = Value::from_json(&json).unwrap_or_else(empty_output);
+    Ok(CallSuccess { output: Value::map([("evidence", evidence)]), changed: false })
 }
 
 /// The wall clock, used because an action is not given the engine's clock.

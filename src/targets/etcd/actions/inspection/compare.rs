@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use etcd_client::{GetOptions, KeyValue, SortOrder, SortTarget};
 use futures::future::join_all;
 
@@ -23,9 +22,7 @@ use quorate_domain::{
     etcd::probe::evidence::{ListedMember, MemberStatus},
     inventory::Cluster,
     rules::{
-        action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
-        },
+        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure, Role},
         expr::{Type, Value},
     },
 };
@@ -45,59 +42,47 @@ struct MemberHashResult {
     lacks: bool,
 }
 
-/// The `etcd.compare` action.
-#[derive(Debug)]
-pub(crate) struct CompareMembers;
-
-#[async_trait]
-impl Action for CompareMembers {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.compare",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
-             cluster and member IDs, and one key read from each member's local store.",
-        )
-        .with_args(vec![
-            optional_arg(
-                "cluster_id",
-                ArgType::Id,
-                "The cluster ID that every member must report.",
-            ),
-            optional_arg(
-                "ids",
-                ArgType::List(Box::new(ArgType::Id)),
-                "The expected member IDs of all voters.",
-            ),
-            optional_arg(
-                "members",
-                ArgType::List(Box::new(ArgType::Member)),
-                "The members to compare. Defaults to all voters.",
-            ),
-            optional_arg(
-                "sentinel_on",
-                ArgType::Member,
-                "The member that must serve a test key from its local store. Defaults to every voter except the \
-                 leader.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("equal", Type::Bool),
-            ("revision", Type::Int),
-            ("hashes", Type::map(Type::Int)),
-            ("cluster_ids", Type::list(ETCD_ID_TYPE)),
-            ("ids", Type::list(ETCD_ID_TYPE)),
-            ("sentinel_read", Type::Bool),
-        ]))
-        .verifies_equal_data()
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .with_role(Role::Compare)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compare_members(on).await
-    }
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.compare",
+        "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
+         cluster and member IDs, and one key read from each member's local store.",
+    )
+    .with_args(vec![
+        optional_arg(
+            "cluster_id",
+            ArgType::Id,
+            "The cluster ID that every member must report.",
+        ),
+        optional_arg(
+            "ids",
+            ArgType::list(ArgType::Id),
+            "The expected member IDs of all voters.",
+        ),
+        optional_arg(
+            "members",
+            ArgType::list(ArgType::Member),
+            "The members to compare. Defaults to all voters.",
+        ),
+        optional_arg(
+            "sentinel_on",
+            ArgType::Member,
+            "The member that must serve a test key from its local store. Defaults to every voter except the \
+             leader.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("equal", Type::Bool),
+        ("revision", Type::Int),
+        ("hashes", Type::map(Type::Int)),
+        ("cluster_ids", Type::list(ETCD_ID_TYPE)),
+        ("ids", Type::list(ETCD_ID_TYPE)),
+        ("sentinel_read", Type::Bool),
+    ]))
+    .verifies_equal_data()
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .with_role(Role::Compare);
+    Action::new(spec, compare_members)
 }
 
 async fn compare_members(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -3,7 +3,6 @@
 //! `etcd.compare` hashes every member at the leader's revision. Here the leader may be the corrupt member, so each
 //! voter is hashed at its own latest revision. A `CORRUPT` alarm blocks writes and compactions, which keeps it stable.
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
@@ -23,39 +22,28 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
-        expr::{Type, Value},
+        action::{ActionSpec, CallSuccess, ErrorKind, Failure, Role},
+        expr::Type,
     },
 };
 
-/// The `etcd.find_corrupt` action.
-#[derive(Debug)]
-pub(crate) struct FindCorruptMember;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.find_corrupt",
+        "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
+         if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
+         higher revision. `hashes` describes the readings.",
+    )
+    .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .with_role(Role::FindCorrupt);
+    Action::new(spec, find_corrupt_member)
+        .with_commands(|_| vec!["etcdctl endpoint hashkv --cluster --write-out json".into()])
+}
 
-#[async_trait]
-impl Action for FindCorruptMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.find_corrupt",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
-             if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
-             higher revision. `hashes` describes the readings.",
-        )
-        .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .with_role(Role::FindCorrupt)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let first = hash_voters(on).await?;
-        judge_hashes(&first, &hash_voters(on).await?)
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        vec!["etcdctl endpoint hashkv --cluster --write-out json".into()]
-    }
+async fn find_corrupt_member(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let first = hash_voters(on).await?;
+    judge_hashes(&first, &hash_voters(on).await?)
 }
 
 /// Hashes every voter. Learners refuse the request, and do not count.

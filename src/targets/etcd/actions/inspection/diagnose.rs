@@ -7,7 +7,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
@@ -23,7 +22,7 @@ use quorate_domain::{
     etcd::health::diagnosis::{TimedHostReport, diagnose},
     inventory::{Cluster, Member},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
@@ -37,37 +36,28 @@ const HOST_CONNECT_ALLOWANCE: Duration = Duration::from_secs(5);
 const NO_HOSTS_PAGE: &str = "quorate has no access to the members' hosts, so it cannot test the connections between them. \
     Read the members' logs, and check their peer certificates, peer ports, DNS names, disks and clocks.";
 
-/// The `etcd.diagnose` action.
-#[derive(Debug)]
-pub(crate) struct DiagnoseEtcd;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.diagnose",
+        "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
+         names, and its own disk. The hosts' clocks are also compared.",
+    )
+    .with_timeout((HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE) * 2)
+    .with_output(Type::record([("causes", Type::list(Type::Str)), ("page", Type::Str)]));
+    Action::new(spec, diagnose_etcd)
+}
 
-#[async_trait]
-impl Action for DiagnoseEtcd {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.diagnose",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
-             names, and its own disk. The hosts' clocks are also compared.",
-        )
-        .with_timeout((HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE) * 2)
-        .with_output(Type::record([("causes", Type::list(Type::Str)), ("page", Type::Str)]))
+async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    if on.cluster.etcd.discovery.is_some() {
+        let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
+        return Ok(CallSuccess { output: Value::map(output), changed: false });
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        if on.cluster.etcd.discovery.is_some() {
-            let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
-            return Ok(CallSuccess { output: Value::map(output), changed: false });
-        }
-        let asked =
-            on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
-        let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
-        let found = diagnose(on.cluster, &heard, now());
-        let causes = found.causes.into_iter().map(Value::str).collect();
-        let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
-        Ok(CallSuccess { output: Value::map(output), changed: false })
-    }
+    let asked = on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
+    let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
+    let found = diagnose(on.cluster, &heard, now());
+    let causes = found.causes.into_iter().map(Value::str).collect();
+    let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
+    Ok(CallSuccess { output: Value::map(output), changed: false })
 }
 
 fn now() -> Time {

@@ -1,6 +1,5 @@
 //! `etcd.compare_hashes`, which finds the voters that a backup must not come from.
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
@@ -26,48 +25,34 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, ArgType, CallSuccess, Failure, Role},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.compare_hashes` action.
-#[derive(Debug)]
-pub(crate) struct CompareHashes;
-
-#[async_trait]
-impl Action for CompareHashes {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.compare_hashes",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
-             agrees, `excluded` lists the other voters, and those with different data raise the warning \
-             `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
-        )
-        .with_args(vec![optional_arg(
-            "ignore",
-            ArgType::List(Box::new(ArgType::Member)),
-            "Voters that are neither hashed nor counted, because their data is known to be wrong.",
-        )])
-        .with_output(Type::record([
-            ("compared", Type::Bool),
-            ("excluded", Type::list(Type::Str)),
-            ("divergent_ids", Type::list(ETCD_ID_TYPE)),
-            ("warning", Type::Str),
-        ]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-.with_role(Role::FindDivergent)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compare_hashes(on).await
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.compare_hashes",
+        "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
+         agrees, `excluded` lists the other voters, and those with different data raise the warning \
+         `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
+    )
+    .with_args(vec![optional_arg(
+        "ignore",
+        ArgType::list(ArgType::Member),
+        "Voters that are neither hashed nor counted, because their data is known to be wrong.",
+    )])
+    .with_output(Type::record([
+        ("compared", Type::Bool),
+        ("excluded", Type::list(Type::Str)),
+        ("divergent_ids", Type::list(ETCD_ID_TYPE)),
+        ("warning", Type::Str),
+    ]))
+    .with_timeout(DATA_DIR_TIMEOUT)
+.with_role(Role::FindDivergent);
+    Action::new(spec, compare_hashes).with_commands(|_| {
         vec!["etcdctl endpoint hashkv --cluster --rev <revision> --write-out json".into()]
-    }
+    })
 }
 
 async fn compare_hashes(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

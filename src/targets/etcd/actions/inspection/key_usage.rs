@@ -2,7 +2,6 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use async_trait::async_trait;
 use etcd_client::GetOptions;
 
 use crate::{
@@ -13,7 +12,7 @@ use crate::{
 use quorate_domain::{
     base::text,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
@@ -42,28 +41,16 @@ const PREFIX_BYTES_MAX: usize = 80;
 /// The number of prefixes in the output.
 const PREFIXES_SHOWN: usize = 5;
 
-/// The `etcd.key_usage` action.
-#[derive(Debug)]
-pub(crate) struct ReadKeyUsage;
-
-#[async_trait]
-impl Action for ReadKeyUsage {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.key_usage",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
-             and `largest` names the five largest prefixes. No value is kept.",
-        )
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        read_key_usage(on).await
-    }
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.key_usage",
+        "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
+         and `largest` names the five largest prefixes. No value is kept.",
+    )
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, read_key_usage)
 }
 
 async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -1,7 +1,5 @@
 //! `etcd.space`, which reads the database's size, the space in use and the quota.
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext},
     etcd::{
@@ -14,44 +12,34 @@ use crate::{
 use quorate_domain::{
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, CallSuccess, Failure, Role},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.space` action.
-#[derive(Debug)]
-pub(crate) struct ReadDatabaseSpace;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.space",
+        "Reads the size of the leader's database, the space in use, and the quota if etcd reports it.",
+    )
+    .with_output(Type::record([("bytes", Type::Int), ("used", Type::Int), ("quota", Type::Int)]))
+    .with_role(Role::ReadDatabase);
+    Action::new(spec, read_database_space)
+}
 
-#[async_trait]
-impl Action for ReadDatabaseSpace {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.space",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the size of the leader's database, the space in use, and the quota if etcd reports it.",
-        )
-        .with_output(Type::record([("bytes", Type::Int), ("used", Type::Int), ("quota", Type::Int)]))
-        .with_role(Role::ReadDatabase)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-        let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().status()).await;
-        let sizes = sizes.map_err(|trouble| trouble.to_failure("reading the database size"))?;
-        // etcd 3.6 and newer report the quota in their status.
-        let quota = match sizes.db_size_quota() {
-            quota @ 1.. => Some(quota),
-            _ => fetch_backend_quota(on.cluster, &voice.name).await,
-        };
-        let fields = [
-            ("bytes", Value::Int(sizes.db_size())),
-            ("used", Value::Int(sizes.raft_used_db_size())),
-        ];
-        let quota = quota.map(|quota| ("quota", Value::Int(quota)));
-        Ok(CallSuccess { output: Value::map(fields.into_iter().chain(quota)), changed: false })
-    }
+async fn read_database_space(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().status()).await;
+    let sizes = sizes.map_err(|trouble| trouble.to_failure("reading the database size"))?;
+    // etcd 3.6 and newer report the quota in their status.
+    let quota = match sizes.db_size_quota() {
+        quota @ 1.. => Some(quota),
+        _ => fetch_backend_quota(on.cluster, &voice.name).await,
+    };
+    let fields =
+        [("bytes", Value::Int(sizes.db_size())), ("used", Value::Int(sizes.raft_used_db_size()))];
+    let quota = quota.map(|quota| ("quota", Value::Int(quota)));
+    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(quota)), changed: false })
 }
 
 /// Reads the quota from the member's metrics, which its client port serves too.

@@ -12,7 +12,6 @@ use quorate_domain::{
 };
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use rustix::process::Signal;
 
 use crate::{
@@ -30,47 +29,36 @@ use crate::{
 /// How long to wait for a killed process to exit. It exits at once unless it is blocked on disk I/O.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// `host.service.kill`.
-#[derive(Debug)]
-pub(in crate::host::actions) struct KillMember;
+pub(in crate::host::actions) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.kill",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
+         reported as `spared`.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([("spared", Type::Bool)]))
+    .undone_by("host.service.start")
+    .quiesces_member()
+    .fences_member()
+    .with_role(Role::Stop);
+    Action::new(spec, kill)
+        .with_before_state(read_before_state)
+        .with_commands(commands)
+        .with_command_condition("it is hung")
+}
 
-#[async_trait]
-impl Action for KillMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.kill",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
-             reported as `spared`.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([("spared", Type::Bool)]))
-        .undone_by("host.service.start")
-        .quiesces_member()
-        .fences_member()
-        .with_role(Role::Stop)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    Ok(Value::map(process_journal_fields(
+        running_process(on.member()?, STATUS_TIMEOUT).await?.as_ref(),
+    )))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        Ok(Value::map(process_journal_fields(
-            running_process(on.member()?, STATUS_TIMEOUT).await?.as_ref(),
-        )))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        kill(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        vec![format!("kill -9 <process of {}>", member.name)]
-    }
-
-    fn command_condition(&self) -> Option<&'static str> {
-        Some("it is hung")
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    vec![format!("kill -9 <process of {}>", member.name)]
 }
 
 async fn kill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

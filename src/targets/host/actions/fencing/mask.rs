@@ -4,12 +4,10 @@
 //! With custom commands, only the `is_masked` command can detect an operator's mask. If a run has to remove such a
 //! mask, as with systemd, it writes a marker file and restores the mask later.
 
-use async_trait::async_trait;
-
 use crate::{
-    dispatch::action::{Action, ActionContext, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, member_arg, optional_arg},
     host::{
-        actions::data::restored,
+        actions::{data::restored, manual_commands},
         service::{
             self, STATUS_TIMEOUT, ServiceOperation,
             blank::{self, PeerResponseKind},
@@ -32,105 +30,105 @@ use quorate_domain::{
 
 pub(crate) use crate::host::service::is_masked_or_blocked;
 
-/// `host.service.mask`, or `unmask`.
-#[derive(Debug)]
-pub(in crate::host::actions) struct MaskMember(ActionSpec);
+pub(in crate::host::actions) fn mask_action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.mask",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Blocks the member from starting. With custom commands, it does nothing unless `mask` is set. For a \
+         member without data that is a systemd unit or has `is_masked`, `blank` reports how its peers respond. \
+         `answered`: a peer lists the member, which keeps it from forming an empty cluster. `refused`: a peer \
+         requires a certificate that is not in the member's service settings. `unlisted`: a peer answers but \
+         does not list the member. `silent`: a peer is still loading. `closed`: no peer is listening.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![member_arg(), hung_members_arg()])
+    .with_output(Type::record([("put", Type::Bool), ("blank", Type::Str)]))
+    .undone_by("host.service.unmask")
+    .quiesces_member()
+    .fences_member()
+    .with_role(Role::Mask);
+    Action::new(spec, mask)
+        .with_before_state(read_before_state)
+        .with_commands(|on| manual_commands(on, ServiceOperation::Mask))
+}
 
-impl MaskMember {
-    pub(in crate::host::actions) fn mask_action() -> Self {
-        let spec = ActionSpec::new(
-            "host.service.mask",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Blocks the member from starting. With custom commands, it does nothing unless `mask` is set. For a \
-             member without data that is a systemd unit or has `is_masked`, `blank` reports how its peers respond. \
-             `answered`: a peer lists the member, which keeps it from forming an empty cluster. `refused`: a peer \
-             requires a certificate that is not in the member's service settings. `unlisted`: a peer answers but \
-             does not list the member. `silent`: a peer is still loading. `closed`: no peer is listening.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![member_arg(), hung_members_arg()])
-        .with_output(Type::record([("put", Type::Bool), ("blank", Type::Str)]))
-        .undone_by("host.service.unmask")
-        .quiesces_member()
-        .fences_member()
-        .with_role(Role::Mask);
-        Self(spec)
-    }
+pub(in crate::host::actions) fn unmask_action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.unmask",
+        ChangeScope::Service,
+        OnResume::Rerun,
+        "Unmasks the member so that it can be started.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![
+        member_arg(),
+        optional_arg(
+            "whose",
+            ArgType::Word(&["any", "ours"]),
+            "Which masks to remove: any (default) or ours. With ours, only this run's block on a systemd unit \
+             is removed, and an operator's mask stays.",
+        ),
+        optional_arg(
+            "blank",
+            ArgType::Word(&[
+                "any", PEER_RESPONSE_VALUES[0].0, PEER_RESPONSE_VALUES[1].0, PEER_RESPONSE_VALUES[2].0, PEER_RESPONSE_VALUES[3].0, PEER_RESPONSE_VALUES[4].0,
+            ]),
+            "any (default), or the `blank` output of host.service.mask. A member without data then stays \
+             blocked unless its peers respond at least as well within 20s. A peer that is still loading does \
+             not count.",
+        ),
+        hung_members_arg(),
+    ])
+    .undone_by("host.service.mask")
+    .with_role(Role::Unmask);
+    Action::new(spec, unmask)
+        .with_before_state(read_before_state)
+        .with_commands(|on| manual_commands(on, ServiceOperation::Unmask))
+}
 
-    pub(in crate::host::actions) fn unmask_action() -> Self {
-        let spec = ActionSpec::new(
-            "host.service.unmask",
-            ChangeScope::Service,
-            OnResume::Rerun,
-            "Unmasks the member so that it can be started.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![
-            member_arg(),
-            optional_arg(
-                "whose",
-                ArgType::Word(&["any", "ours"]),
-                "Which masks to remove: any (default) or ours. With ours, only this run's block on a systemd unit \
-                 is removed, and an operator's mask stays.",
-            ),
-            optional_arg(
-                "blank",
-                ArgType::Word(&[
-                    "any", PEER_RESPONSE_VALUES[0].0, PEER_RESPONSE_VALUES[1].0, PEER_RESPONSE_VALUES[2].0, PEER_RESPONSE_VALUES[3].0, PEER_RESPONSE_VALUES[4].0,
-                ]),
-                "any (default), or the `blank` output of host.service.mask. A member without data then stays \
-                 blocked unless its peers respond at least as well within 20s. A peer that is still loading does \
-                 not count.",
-            ),
-            hung_members_arg(),
-        ])
-        .undone_by("host.service.mask")
-        .with_role(Role::Unmask);
-        Self(spec)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let masked = is_masked_or_blocked(&on.member()?.service, STATUS_TIMEOUT).await?;
+    Ok(Value::map(masked.map(|masked| (MASKED_KEY, Value::Bool(masked)))))
+}
 
-    async fn run(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let member = on.member()?;
-        let masked = before.get(MASKED_KEY).and_then(Value::as_bool);
-        let wanted =
-            PEER_RESPONSE_VALUES.into_iter().find(|(word, _)| on.call.text("blank") == Some(word));
-        if let Some((_, peer)) = wanted {
-            Box::pin(blank::wait_for_peer_response(on, peer)).await?;
-        }
-        let mut was_left = false;
-        let changed = if self.is_mask_action() {
-            restored::ensure_not_running_restored(member, on.data_paths()?).await?;
-            let is_free = masked != Some(true);
-            was_left = service::other_blocking_run(member, on.call.run).await?.is_some();
-            (is_free && restore_operator_mask(on).await?)
-                || service::mask(member, masked, on.call.run).await?
-        } else if on.call.text("whose") == Some("ours") {
-            platform_of(&member.service).remove_own_block(on.call.run).await?
-        } else {
-            remove_any_mask(on, masked).await?
-        };
-        let put = self.is_mask_action().then_some(("put", Value::Bool(changed || was_left)));
-        let is_enforced = platform_of(&member.service).enforces_masks();
-        let heard = if is_enforced && self.is_mask_action() && masked.is_some() {
-            Box::pin(blank::peer_response_if_no_data(on)).await
-        } else {
-            None
-        };
-        let heard = PEER_RESPONSE_VALUES.into_iter().find(|(_, peer)| Some(*peer) == heard);
-        let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
-        Ok(CallSuccess { output: Value::map(put.into_iter().chain(blank)), changed })
-    }
+async fn mask(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let member = on.member()?;
+    let masked = before.get(MASKED_KEY).and_then(Value::as_bool);
+    restored::ensure_not_running_restored(member, on.data_paths()?).await?;
+    let was_left = service::other_blocking_run(member, on.call.run).await?.is_some();
+    let changed = (masked != Some(true) && restore_operator_mask(on).await?)
+        || service::mask(member, masked, on.call.run).await?;
+    let response = if platform_of(&member.service).enforces_masks() && masked.is_some() {
+        Box::pin(blank::peer_response_if_no_data(on)).await
+    } else {
+        None
+    };
+    let response = PEER_RESPONSE_VALUES.into_iter().find(|(_, kind)| Some(*kind) == response);
+    let blank = response.map(|(name, _)| ("blank", Value::str(name)));
+    let put = ("put", Value::Bool(changed || was_left));
+    Ok(CallSuccess { output: Value::map([put].into_iter().chain(blank)), changed })
+}
 
-    fn is_mask_action(&self) -> bool {
-        self.0.quiesces
+async fn unmask(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let member = on.member()?;
+    let wanted =
+        PEER_RESPONSE_VALUES.into_iter().find(|(name, _)| on.call.text("blank") == Some(name));
+    if let Some((_, response)) = wanted {
+        Box::pin(blank::wait_for_peer_response(on, response)).await?;
     }
+    let changed = if on.call.text("whose") == Some("ours") {
+        platform_of(&member.service).remove_own_block(on.call.run).await?
+    } else {
+        remove_any_mask(on, before.get(MASKED_KEY).and_then(Value::as_bool)).await?
+    };
+    Ok(done_without_output(changed))
 }
 
 fn hung_members_arg() -> ArgSpec {
     let help = "Members known to be hung, which are not waited for. Any other member that listens but does not respond \
         is assumed to be loading.";
-    optional_arg("hung", ArgType::List(Box::new(ArgType::Text)), help)
+    optional_arg("hung", ArgType::list(ArgType::Text), help)
 }
 
 /// Removes both the mask that quorate set and any that an operator set, and returns whether there was either. `masked`
@@ -209,29 +207,3 @@ const PEER_RESPONSE_VALUES: [(&str, PeerResponseKind); 5] = [
 
 /// The key under which the state read before the action (`before`) says whether the member was masked.
 const MASKED_KEY: &str = "masked";
-
-#[async_trait]
-impl Action for MaskMember {
-    fn spec(&self) -> ActionSpec {
-        self.0.clone()
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let masked = is_masked_or_blocked(&on.member()?.service, STATUS_TIMEOUT).await?;
-        Ok(Value::map(masked.map(|masked| (MASKED_KEY, Value::Bool(masked)))))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        self.run(on, before).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let verb =
-            if self.is_mask_action() { ServiceOperation::Mask } else { ServiceOperation::Unmask };
-        on.member()
-            .ok()
-            .and_then(|member| service::manual_command(member, verb))
-            .into_iter()
-            .collect()
-    }
-}

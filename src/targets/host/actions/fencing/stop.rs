@@ -6,11 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg},
     host::{
+        actions::manual_commands,
         connections::close,
         process::{self, stop_marker},
         service::{
@@ -39,52 +38,39 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The values of the `ended_by` output.
 pub(in crate::host::actions) const ENDED_BY_VALUES: &[&str] = &["term", "crash", "was_gone"];
 
-/// `host.service.stop`.
-#[derive(Debug)]
-pub(in crate::host::actions) struct StopMember;
+pub(in crate::host::actions) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.stop",
+        ChangeScope::Service,
+        OnResume::Probe,
+        "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
+         that its process has exited.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
+    .undone_by("host.service.start")
+    .quiesces_member()
+    .fences_member()
+    // A second stop request is harmless.
+    .safe_to_repeat()
+    .with_timeout(Duration::from_secs(90))
+    .with_role(Role::Stop);
+    Action::new(spec, stop)
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .with_commands(|on| manual_commands(on, ServiceOperation::Stop))
+}
 
-#[async_trait]
-impl Action for StopMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.stop",
-            ChangeScope::Service,
-            OnResume::Probe,
-            "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
-             that its process has exited.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
-        .undone_by("host.service.start")
-        .quiesces_member()
-        .fences_member()
-        // A second stop request is harmless.
-        .safe_to_repeat()
-        .with_timeout(Duration::from_secs(90))
-        .with_role(Role::Stop)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    Ok(Value::map(state_journal_fields(&confirmed_state(on.member()?, STATUS_TIMEOUT).await?)))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        Ok(Value::map(state_journal_fields(&confirmed_state(on.member()?, STATUS_TIMEOUT).await?)))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        stop(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        probe_earlier_stop(on, before, EXIT_TIMEOUT).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        service::manual_command(member, ServiceOperation::Stop).into_iter().collect()
-    }
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    probe_earlier_stop(on, before, EXIT_TIMEOUT).await
 }
 
 /// Checks whether an interrupted stop took effect. A process that is still running counts as not stopped only if it was

@@ -4,7 +4,6 @@
 //! found, the run is refused. Argo CD before version 3 uses a label that Helm charts also set, so the label is trusted
 //! only if an application of that name lists the workload.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::marks::{SUSPEND_MARKER, remove_pause_markers, set_pause_markers};
@@ -74,27 +73,12 @@ const DEPLOYERS: [GitOpsDeployerKind; 3] = [
 
 const PAUSE_VERBS: &[&str] = &["get", "list", "patch"];
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "apps", resource: "deployments", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "apps", resource: "statefulsets", name: None, verbs: &["get"] },
-    RequiredRbacRule {
-        group: "argoproj.io",
-        resource: "applications",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
-    RequiredRbacRule {
-        group: "helm.toolkit.fluxcd.io",
-        resource: "helmreleases",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
-    RequiredRbacRule {
-        group: "kustomize.toolkit.fluxcd.io",
-        resource: "kustomizations",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
+    RequiredRbacRule::new("apps", "daemonsets", &["get"]),
+    RequiredRbacRule::new("apps", "deployments", &["get"]),
+    RequiredRbacRule::new("apps", "statefulsets", &["get"]),
+    RequiredRbacRule::new("argoproj.io", "applications", PAUSE_VERBS),
+    RequiredRbacRule::new("helm.toolkit.fluxcd.io", "helmreleases", PAUSE_VERBS),
+    RequiredRbacRule::new("kustomize.toolkit.fluxcd.io", "kustomizations", PAUSE_VERBS),
 ];
 
 fn argo_application_of(workload: &Json) -> Option<NamespacedName<'_>> {
@@ -199,76 +183,51 @@ impl GitOpsDeployerKind {
     }
 }
 
-/// The `kubernetes.pause_gitops` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseGitOps;
-
-#[async_trait]
-impl Action for PauseGitOps {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.pause_gitops",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
-             reconciling or cannot be found.",
-        )
-        .with_args(workload::workload_args())
-        .with_output(Type::record([("paused", Type::list(Type::Str))]))
-        .undone_by("kubernetes.resume_gitops")
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    fn is_retried_during_api_outage(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (_, workload) = get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
-        let mut paused = Vec::new();
-        for deployer in &DEPLOYERS {
-            paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
-        }
-        let changed = !paused.is_empty();
-        Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format!(
-            "pause Argo CD or Flux [if they deploy {:?}]",
-            workload::kind_and_name(on.call)
-        )]
-    }
+pub(in crate::kubernetes::actions) fn pause_gitops_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.pause_gitops",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
+         reconciling or cannot be found.",
+    )
+    .with_args(workload::workload_args())
+    .with_output(Type::record([("paused", Type::list(Type::Str))]))
+    .undone_by("kubernetes.resume_gitops")
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, pause_gitops).retried_during_api_outage().with_commands(pause_gitops_commands)
 }
 
-/// The `kubernetes.resume_gitops` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeGitOps;
-
-#[async_trait]
-impl Action for ResumeGitOps {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.resume_gitops",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
-             Pauses set by others are kept.",
-        )
-        .needs_permissions(&REQUIRED_PERMISSIONS[3..])
+async fn pause_gitops(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (_, workload) = get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
+    let mut paused = Vec::new();
+    for deployer in &DEPLOYERS {
+        paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
     }
+    let changed = !paused.is_empty();
+    Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
+}
 
-    fn is_retried_during_api_outage(&self) -> bool {
-        true
-    }
+fn pause_gitops_commands(on: ActionContext<'_>) -> Vec<String> {
+    vec![format!("pause Argo CD or Flux [if they deploy {:?}]", workload::kind_and_name(on.call))]
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        resume(on, on.call.run).await.map(done_without_output)
-    }
+pub(in crate::kubernetes::actions) fn resume_gitops_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.resume_gitops",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
+         Pauses set by others are kept.",
+    )
+    .needs_permissions(&REQUIRED_PERMISSIONS[3..]);
+    Action::new(spec, resume_gitops)
+        .retried_during_api_outage()
+        .with_commands(|_| vec!["resume Argo CD and Flux [if this run paused them]".to_owned()])
+}
 
-    fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {
-        vec!["resume Argo CD and Flux [if this run paused them]".to_owned()]
-    }
+async fn resume_gitops(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    resume(on, on.call.run).await.map(done_without_output)
 }
 
 /// Reverts a run's pauses, continuing past failures. Returns whether there were any.

@@ -4,7 +4,6 @@
 //! A health check of Cluster API or medik8s replaces no nodes while too many are unhealthy. As the nodes recover one by
 //! one, their number falls below that limit, and an unpaused check would replace the last few.
 
-use async_trait::async_trait;
 use futures::future::try_join;
 
 use super::{
@@ -24,54 +23,47 @@ use quorate_domain::rules::{
 };
 
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["list"] },
+    RequiredRbacRule::new("", "nodes", &["list"]),
     machine_check::REQUIRED_PERMISSIONS[0],
     machine_check::REQUIRED_PERMISSIONS[1],
     node_check::REQUIRED_PERMISSIONS,
 ];
 
-/// The `kubernetes.pause_health_checks` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseHealthChecks;
+pub(in crate::kubernetes::actions) fn pause_health_checks_action() -> Action {
+    let healers = ArgType::list(ArgType::Word(&["cluster-api", "medik8s"]));
+    let help = "Remediation controllers to ignore, at your own risk, if their health checks are unreachable or do \
+        not confirm the pause.";
+    let spec = ActionSpec::new(
+        "kubernetes.pause_health_checks",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits for each to confirm. \
+         Remediations in progress continue. `any` is true if there is at least one health check, including \
+         those ignored with `despite`.",
+    )
+    .with_args(vec![optional_arg("despite", healers, help)])
+    .with_output(Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]))
+    .undone_by("kubernetes.resume_health_checks")
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, pause_health_checks)
+        .with_before_state(read_before_pause_health_checks)
+        .with_commands(|_| {
+            vec!["pause the health checks of Cluster API and medik8s [until this run ends]".into()]
+        })
+}
 
-#[async_trait]
-impl Action for PauseHealthChecks {
-    fn spec(&self) -> ActionSpec {
-        let healers = ArgType::List(Box::new(ArgType::Word(&["cluster-api", "medik8s"])));
-        let help = "Remediation controllers to ignore, at your own risk, if their health checks are unreachable or do \
-            not confirm the pause.";
-        ActionSpec::new(
-            "kubernetes.pause_health_checks",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits for each to confirm. \
-             Remediations in progress continue. `any` is true if there is at least one health check, including \
-             those ignored with `despite`.",
-        )
-        .with_args(vec![optional_arg("despite", healers, help)])
-        .with_output(Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]))
-        .undone_by("kubernetes.resume_health_checks")
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
+/// Lists the health checks, so that a missing permission fails the step before anything is paused. If it failed
+/// later, the rollback could not list them either, and could not confirm that no pause is left.
+async fn read_before_pause_health_checks(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+    try_join(node_check::list_checks(&server), machine_check::list_all_checks(on.cluster)).await?;
+    Ok(empty_output())
+}
 
-    /// Lists the health checks, so that a missing permission fails the step before anything is paused. If it failed
-    /// later, the rollback could not list them either, and could not confirm that no pause is left.
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-        try_join(node_check::list_checks(&server), machine_check::list_all_checks(on.cluster))
-            .await?;
-        Ok(empty_output())
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        match pause(on).await {
-            Err(failure) => Err(append_resume_error(failure, resume(on).await)),
-            paused => paused,
-        }
-    }
-
-    fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {
-        vec!["pause the health checks of Cluster API and medik8s [until this run ends]".into()]
+async fn pause_health_checks(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    match pause(on).await {
+        Err(failure) => Err(append_resume_error(failure, resume(on).await)),
+        paused => paused,
     }
 }
 
@@ -105,27 +97,18 @@ pub(super) async fn resume(on: ActionContext<'_>) -> Result<bool, Failure> {
     Ok(node_check::remove_pause_requests(&server, &holder_name(on.call.run)).await? | of_machines?)
 }
 
-/// The `kubernetes.resume_health_checks` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeHealthChecks;
+pub(in crate::kubernetes::actions) fn resume_health_checks_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.resume_health_checks",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Reverts this run's `kubernetes.pause_health_checks`. Pauses set by others are kept.",
+    )
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, resume_health_checks)
+        .with_commands(|_| vec!["resume the health checks [that this run paused]".into()])
+}
 
-#[async_trait]
-impl Action for ResumeHealthChecks {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.resume_health_checks",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Reverts this run's `kubernetes.pause_health_checks`. Pauses set by others are kept.",
-        )
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        resume(on).await.map(done_without_output)
-    }
-
-    fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {
-        vec!["resume the health checks [that this run paused]".into()]
-    }
+async fn resume_health_checks(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    resume(on).await.map(done_without_output)
 }

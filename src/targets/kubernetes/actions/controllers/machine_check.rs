@@ -27,13 +27,8 @@ use quorate_domain::{
 
 /// The permissions needed to pause health checks and read a machine.
 pub(in crate::kubernetes::actions) const REQUIRED_PERMISSIONS: [RequiredRbacRule; 2] = [
-    RequiredRbacRule {
-        group: API_GROUP,
-        resource: "machinehealthchecks",
-        name: None,
-        verbs: &["get", "list", "patch"],
-    },
-    RequiredRbacRule { group: API_GROUP, resource: "machines", name: None, verbs: &["get"] },
+    RequiredRbacRule::new(API_GROUP, "machinehealthchecks", &["get", "list", "patch"]),
+    RequiredRbacRule::new(API_GROUP, "machines", &["get"]),
 ];
 const API_GROUP: &str = "cluster.x-k8s.io";
 const CONTROLLER_NAME: &str = "cluster-api";

@@ -14,12 +14,7 @@ use quorate_domain::rules::action::{ErrorKind, Failure, RequiredRbacRule};
 
 /// The permissions needed to pause `NodeHealthCheck`s.
 pub(in crate::kubernetes::actions) const REQUIRED_PERMISSIONS: RequiredRbacRule =
-    RequiredRbacRule {
-        group: "remediation.medik8s.io",
-        resource: "nodehealthchecks",
-        name: None,
-        verbs: &["get", "list", "patch"],
-    };
+    RequiredRbacRule::new("remediation.medik8s.io", "nodehealthchecks", &["get", "list", "patch"]);
 
 /// How the health checks are kept from remediating the node.
 #[derive(Clone, Copy)]

@@ -7,7 +7,6 @@
 //!
 //! Runs on different nodes share kured's lock and the pauses of health checks. Each run releases only its own share.
 
-use async_trait::async_trait;
 use futures::future::try_join4;
 use jiff::Timestamp;
 
@@ -54,60 +53,43 @@ const IGNORABLE_CONTROLLERS: &[&str] =
 /// The `despite` argument.
 fn despite_arg() -> ArgSpec {
     let help = "Remediation controllers to ignore, at your own risk: `karpenter` (its nodes are then repaired without approval where others are), `cluster-api` (if it manages the node from another cluster, or its health check does not confirm the pause), `medik8s` (likewise), `system-upgrade` (if a plan is stuck on the node), `kured` (if another node holds its lock).";
-    optional_arg("despite", ArgType::List(Box::new(ArgType::Word(IGNORABLE_CONTROLLERS))), help)
+    optional_arg("despite", ArgType::list(ArgType::Word(IGNORABLE_CONTROLLERS)), help)
 }
 
-/// The `kubernetes.check_healers` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct CheckRemediationControllers;
+pub(in crate::kubernetes::actions) fn check_controllers_action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.check_healers",
+        "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API or Karpenter can replace the node's machine.",
+    )
+    .with_args(vec![node_arg(), despite_arg()])
+    .with_output(Type::record([("has_machine", Type::Bool)]))
+    .needs_permissions(CHECK_PERMISSIONS);
+    Action::new(spec, check_controllers).with_commands(check_controllers_commands)
+}
 
-#[async_trait]
-impl Action for CheckRemediationControllers {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.check_healers",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API or Karpenter can replace the node's machine.",
-        )
-        .with_args(vec![node_arg(), despite_arg()])
-        .with_output(Type::record([("has_machine", Type::Bool)]))
-        .needs_permissions(CHECK_PERMISSIONS)
-    }
+async fn check_controllers(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let node = FetchedObject::read_node(on).await?;
+    let has_machine =
+        check_pause_preconditions(on, &node).await?.is_some() || is_terminated_by_karpenter(&node);
+    let output = Value::map([("has_machine", Value::Bool(has_machine))]);
+    Ok(CallSuccess { output, changed: false })
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let node = FetchedObject::read_node(on).await?;
-        let has_machine = check_pause_preconditions(on, &node).await?.is_some()
-            || is_terminated_by_karpenter(&node);
-        let output = Value::map([("has_machine", Value::Bool(has_machine))]);
-        Ok(CallSuccess { output, changed: false })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        vec![format!("check that no other controller is repairing {node:?}")]
-    }
+fn check_controllers_commands(on: ActionContext<'_>) -> Vec<String> {
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    vec![format!("check that no other controller is repairing {node:?}")]
 }
 
 const CHECK_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    RequiredRbacRule::new("", "nodes", &["get"]),
+    RequiredRbacRule::new("apps", "daemonsets", &["list"]),
     machine_check::REQUIRED_PERMISSIONS[1],
-    RequiredRbacRule {
-        group: "upgrade.cattle.io",
-        resource: "plans",
-        name: None,
-        verbs: &["list"],
-    },
+    RequiredRbacRule::new("upgrade.cattle.io", "plans", &["list"]),
 ];
 
-/// The `kubernetes.pause_healers` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseRemediationControllers;
-
 const PAUSE_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] },
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    RequiredRbacRule::new("", "nodes", &["get", "patch"]),
+    RequiredRbacRule::new("apps", "daemonsets", &["list"]),
     // Limited to the name `kured`, because permission to patch any DaemonSet amounts to root on every node. If kured's
     // DaemonSet has another name, an operator must add that name to the role.
     RequiredRbacRule {
@@ -118,81 +100,69 @@ const PAUSE_PERMISSIONS: &[RequiredRbacRule] = &[
     },
     machine_check::REQUIRED_PERMISSIONS[0],
     machine_check::REQUIRED_PERMISSIONS[1],
-    RequiredRbacRule {
-        group: "coordination.k8s.io",
-        resource: "leases",
-        name: None,
-        verbs: &["get", "create", "patch", "delete"],
-    },
+    RequiredRbacRule::new("coordination.k8s.io", "leases", &["get", "create", "patch", "delete"]),
     node_check::REQUIRED_PERMISSIONS,
-    RequiredRbacRule {
-        group: "upgrade.cattle.io",
-        resource: "plans",
-        name: None,
-        verbs: &["list"],
-    },
+    RequiredRbacRule::new("upgrade.cattle.io", "plans", &["list"]),
 ];
 
-#[async_trait]
-impl Action for PauseRemediationControllers {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.pause_healers",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Stops other remediation controllers from acting on a node: medik8s, kured, the cluster autoscaler, \
-             karpenter and Cluster API. Fails if one of them is already working on the node, or if the node is \
-             being upgraded.",
-        )
-        .with_args(vec![node_arg(), uid_arg(), despite_arg()])
-        .with_output(Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]))
-        .undone_by("kubernetes.resume_healers")
-        .needs_permissions(PAUSE_PERMISSIONS)
-    }
+pub(in crate::kubernetes::actions) fn pause_controllers_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.pause_healers",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Stops other remediation controllers from acting on a node: medik8s, kured, the cluster autoscaler, \
+         karpenter and Cluster API. Fails if one of them is already working on the node, or if the node is \
+         being upgraded.",
+    )
+    .with_args(vec![node_arg(), uid_arg(), despite_arg()])
+    .with_output(Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]))
+    .undone_by("kubernetes.resume_healers")
+    .needs_permissions(PAUSE_PERMISSIONS);
+    Action::new(spec, pause_controllers)
+        .with_before_state(read_before_pause_controllers)
+        .with_commands(pause_controllers_commands)
+}
 
-    /// Tries every read that reverting the pauses needs, so that a missing permission fails the step before anything is
-    /// paused. If it failed later, the rollback would be denied too, and could not confirm that no pause is left.
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let node = FetchedObject::read_node(on).await?;
-        let (sets, checks) =
-            (kured::list_daemon_sets(&node.server), node_check::list_checks(&node.server));
-        try_join4(sets, checks, lease::read(&node), machine_check::list_all_checks(on.cluster))
-            .await?;
-        Ok(empty_output())
-    }
+/// Tries every read that reverting the pauses needs, so that a missing permission fails the step before anything is
+/// paused. If it failed later, the rollback would be denied too, and could not confirm that no pause is left.
+async fn read_before_pause_controllers(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let node = FetchedObject::read_node(on).await?;
+    let (sets, checks) =
+        (kured::list_daemon_sets(&node.server), node_check::list_checks(&node.server));
+    try_join4(sets, checks, lease::read(&node), machine_check::list_all_checks(on.cluster)).await?;
+    Ok(empty_output())
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let subject = FetchedObject::read_node(on).await?;
-        let hold = LockHoldTerms {
-            holder: holder_name(on.call.run),
-            now: Timestamp::now(),
-            lasts: HOLD_DURATION,
-        };
-        let paused = pause(on, &subject, &hold).await;
-        // Read the node again, to catch a controller that began work just as it was paused.
-        let paused = match paused {
-            Ok(paused) => {
-                let again = FetchedObject::read_node(on).await;
-                again.and_then(|subject| ensure_node_idle(&subject)).map(|()| paused)
-            }
-            Err(failure) => Err(failure),
-        };
-        let paused = match paused {
-            Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
-            Err(failure) => return Err(append_resume_error(failure, resume(on).await)),
-        };
-        let until = hold
-            .now
-            .saturating_add(jiff::SignedDuration::try_from(HOLD_DURATION).unwrap_or_default());
-        let until = until.map_or(0, Timestamp::as_millisecond);
-        let output = [("paused", paused), ("until", Value::Time(until))];
-        Ok(CallSuccess { output: Value::map(output), changed: true })
-    }
+async fn pause_controllers(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let subject = FetchedObject::read_node(on).await?;
+    let hold = LockHoldTerms {
+        holder: holder_name(on.call.run),
+        now: Timestamp::now(),
+        lasts: HOLD_DURATION,
+    };
+    let paused = pause(on, &subject, &hold).await;
+    // Read the node again, to catch a controller that began work just as it was paused.
+    let paused = match paused {
+        Ok(paused) => {
+            let again = FetchedObject::read_node(on).await;
+            again.and_then(|subject| ensure_node_idle(&subject)).map(|()| paused)
+        }
+        Err(failure) => Err(failure),
+    };
+    let paused = match paused {
+        Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+        Err(failure) => return Err(append_resume_error(failure, resume(on).await)),
+    };
+    let until =
+        hold.now.saturating_add(jiff::SignedDuration::try_from(HOLD_DURATION).unwrap_or_default());
+    let until = until.map_or(0, Timestamp::as_millisecond);
+    let output = [("paused", paused), ("until", Value::Time(until))];
+    Ok(CallSuccess { output: Value::map(output), changed: true })
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        vec![format!("pause the remediation controllers for {node:?} [until this run ends]")]
-    }
+fn pause_controllers_commands(on: ActionContext<'_>) -> Vec<String> {
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    vec![format!("pause the remediation controllers for {node:?} [until this run ends]")]
 }
 
 fn conflict_failure(message: impl Into<String>) -> Failure {
@@ -295,29 +265,23 @@ async fn resume(on: ActionContext<'_>) -> Result<bool, Failure> {
     all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }
 
-/// The `kubernetes.resume_healers` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeRemediationControllers;
+pub(in crate::kubernetes::actions) fn resume_controllers_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.resume_healers",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Reverts this run's `kubernetes.pause_healers`. Pauses set by others are kept.",
+    )
+    .with_args(vec![node_arg()])
+    .needs_permissions(PAUSE_PERMISSIONS);
+    Action::new(spec, resume_controllers).with_commands(resume_controllers_commands)
+}
 
-#[async_trait]
-impl Action for ResumeRemediationControllers {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.resume_healers",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Reverts this run's `kubernetes.pause_healers`. Pauses set by others are kept.",
-        )
-        .with_args(vec![node_arg()])
-        .needs_permissions(PAUSE_PERMISSIONS)
-    }
+async fn resume_controllers(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    resume(on).await.map(done_without_output)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        resume(on).await.map(done_without_output)
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        vec![format!("resume the remediation controllers for {node:?} [that this run paused]")]
-    }
+fn resume_controllers_commands(on: ActionContext<'_>) -> Vec<String> {
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    vec![format!("resume the remediation controllers for {node:?} [that this run paused]")]
 }

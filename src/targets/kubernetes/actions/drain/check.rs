@@ -1,6 +1,5 @@
 //! `kubernetes.check_drain` finds the obstacles to a drain, so that an approval request can list them.
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
@@ -18,77 +17,69 @@ use crate::{
     },
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+    action::{ActionSpec, CallSuccess, Failure},
     expr::{Type, Value},
 };
 
 /// Concurrent dry-run evictions.
 const CONCURRENCY: usize = 8;
 
-/// The `kubernetes.check_drain` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct CheckDrain;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.check_drain",
+        "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget blocks, or is empty. `runs_quorate` is true if quorate's own pod is on the node.",
+    )
+    .with_args(vec![node_arg(), drain::allow_arg()])
+    .with_output(Type::record([("at_risk", Type::list(Type::Str)), ("warning", Type::Str), ("runs_quorate", Type::Bool)]))
+    .needs_permissions(drain::REQUIRED_PERMISSIONS)
+    .with_timeout(std::time::Duration::from_mins(2));
+    Action::new(spec, check_drain).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for CheckDrain {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.check_drain",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget blocks, or is empty. `runs_quorate` is true if quorate's own pod is on the node.",
-        )
-        .with_args(vec![node_arg(), drain::allow_arg()])
-        .with_output(Type::record([("at_risk", Type::list(Type::Str)), ("warning", Type::Str), ("runs_quorate", Type::Bool)]))
-        .needs_permissions(drain::REQUIRED_PERMISSIONS)
-        .with_timeout(std::time::Duration::from_mins(2))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let node = FetchedObject::read_node(on).await?;
-        let pods = drain::list_node_pods(&node.server, validate_object_name(node.name())?).await?;
-        let daemon_sets = drain::existing_daemon_sets(&node.server, &pods).await?;
-        let (mut at_risk, mut losses, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
-        for pod in &pods {
-            let (mut allowed, mut reasons) = (drain::string_list_arg(on.call, "allow"), Vec::new());
-            while let DrainDecision::NeedsWord(word, reason) =
-                pod.drain_decision(&allowed, &daemon_sets)
-            {
-                allowed.push(word);
-                reasons.push(reason);
-            }
-            if !reasons.is_empty() {
-                at_risk.push(Value::str(pod.metadata.uid.as_str()));
-                losses.push(format!("{} ({})", pod.namespaced_name(), reasons.join("; ")));
-            }
-            if pod.drain_decision(&allowed, &daemon_sets) == DrainDecision::Goes
-                && !pod.is_terminating()
-            {
-                evicted.push(pod.clone());
-            }
+async fn check_drain(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let node = FetchedObject::read_node(on).await?;
+    let pods = drain::list_node_pods(&node.server, validate_object_name(node.name())?).await?;
+    let daemon_sets = drain::existing_daemon_sets(&node.server, &pods).await?;
+    let (mut at_risk, mut losses, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
+    for pod in &pods {
+        let (mut allowed, mut reasons) = (drain::string_list_arg(on.call, "allow"), Vec::new());
+        while let DrainDecision::NeedsWord(word, reason) =
+            pod.drain_decision(&allowed, &daemon_sets)
+        {
+            allowed.push(word);
+            reasons.push(reason);
         }
-        let blocked = unevictable_pods(&node.server, evicted).await?;
-        let own = pods.iter().filter(|pod| own_pod::has_uid(&pod.metadata.uid));
-        let own: Vec<String> = own.map(DrainPod::namespaced_name).collect();
-        let runs_quorate = ("runs_quorate", Value::Bool(!own.is_empty()));
-        let sentences = [
-            ("The drain evicts", losses),
-            ("The drain has to wait for", blocked),
-            ("The drain leaves quorate's own pod", own),
-        ];
-        let sentences = sentences.iter().filter(|(_, pods)| !pods.is_empty());
-        let sentences: Vec<String> =
-            sentences.map(|(lead, pods)| format!("{lead} {}.", pods.join(", "))).collect();
-        let warning = Value::str(sentences.join(" "));
-        let output =
-            Value::map([("at_risk", Value::list(at_risk)), ("warning", warning), runs_quorate]);
-        Ok(CallSuccess { output, changed: false })
+        if !reasons.is_empty() {
+            at_risk.push(Value::str(pod.metadata.uid.as_str()));
+            losses.push(format!("{} ({})", pod.namespaced_name(), reasons.join("; ")));
+        }
+        if pod.drain_decision(&allowed, &daemon_sets) == DrainDecision::Goes
+            && !pod.is_terminating()
+        {
+            evicted.push(pod.clone());
+        }
     }
+    let blocked = unevictable_pods(&node.server, evicted).await?;
+    let own = pods.iter().filter(|pod| own_pod::has_uid(&pod.metadata.uid));
+    let own: Vec<String> = own.map(DrainPod::namespaced_name).collect();
+    let runs_quorate = ("runs_quorate", Value::Bool(!own.is_empty()));
+    let sentences = [
+        ("The drain evicts", losses),
+        ("The drain has to wait for", blocked),
+        ("The drain leaves quorate's own pod", own),
+    ];
+    let sentences = sentences.iter().filter(|(_, pods)| !pods.is_empty());
+    let sentences: Vec<String> =
+        sentences.map(|(lead, pods)| format!("{lead} {}.", pods.join(", "))).collect();
+    let warning = Value::str(sentences.join(" "));
+    let output =
+        Value::map([("at_risk", Value::list(at_risk)), ("warning", warning), runs_quorate]);
+    Ok(CallSuccess { output, changed: false })
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        vec![format_kubectl_command(&["drain", node, "--ignore-daemonsets", "--dry-run=server"])]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    vec![format_kubectl_command(&["drain", node, "--ignore-daemonsets", "--dry-run=server"])]
 }
 
 /// The pods that cannot be evicted at the moment, each with the reason. Fails if an eviction is forbidden.

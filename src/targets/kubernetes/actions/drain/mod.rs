@@ -17,7 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde_json::json;
@@ -60,90 +59,84 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(8);
 const LISTED_PODS_MAX: usize = 5;
 
 pub(super) const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-    RequiredRbacRule { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
+    RequiredRbacRule::new("", "nodes", &["get"]),
+    RequiredRbacRule::new("", "pods", &["list"]),
+    RequiredRbacRule::new("", "pods/eviction", &["create"]),
+    RequiredRbacRule::new("apps", "daemonsets", &["get"]),
 ];
 
 /// The `allow` argument.
 pub(super) fn allow_arg() -> ArgSpec {
     let help = "Kinds of pods that may be evicted although something is lost: `unmanaged` (no controller recreates them) and `emptydir` (their local data is deleted).";
-    optional_arg("allow", ArgType::List(Box::new(ArgType::Word(ALLOW_VALUES))), help)
+    optional_arg("allow", ArgType::list(ArgType::Word(ALLOW_VALUES)), help)
 }
 
-/// The `kubernetes.drain` action.
-#[derive(Debug)]
-pub(super) struct DrainNode;
+pub(super) fn action() -> Action {
+    let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
+    let approved = optional_arg("approved", ArgType::list(ArgType::Text), approved);
+    let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
+        `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
+    let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
+    let spec = ActionSpec::new(
+        "kubernetes.drain",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
+         static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
+         kubelet is not working.",
+    )
+    .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
+    .disrupts_node()
+    .with_output(Type::record([
+        ("uid", Type::Str),
+        ("evicted", Type::Int),
+        ("stuck", Type::list(Type::Str)),
+    ]))
+    .needs_permissions(REQUIRED_PERMISSIONS)
+    .with_timeout(Duration::from_mins(10))
+    .writes_survive_rollback();
+    Action::new(spec, drain_node).with_before_state(read_before_state).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for DrainNode {
-    fn spec(&self) -> ActionSpec {
-        let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
-        let approved = optional_arg("approved", ArgType::List(Box::new(ArgType::Text)), approved);
-        let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
-            `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
-        let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
-        ActionSpec::new(
-            "kubernetes.drain",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
-             static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
-             kubelet is not working.",
-        )
-        .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
-        .disrupts_node()
-        .with_output(Type::record([
-            ("uid", Type::Str),
-            ("evicted", Type::Int),
-            ("stuck", Type::list(Type::Str)),
-        ]))
-        .needs_permissions(REQUIRED_PERMISSIONS)
-        .with_timeout(Duration::from_mins(10))
-        .writes_survive_rollback()
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
+    let began = Value::Int(Timestamp::now().as_millisecond());
+    Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
-        let began = Value::Int(Timestamp::now().as_millisecond());
-        Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
-    }
+async fn drain_node(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let spent = time_already_spent(before);
+    let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
+    let drained = DrainProgress::select_pods(&subject, on.call).await;
+    let mut drained = drained.map_err(Failure::before_any_change)?;
+    drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
+    let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
+    let stuck = stuck.map_err(|failure| match drained.evicted {
+        0 if drained.is_in_doubt => failure,
+        0 => failure.before_any_change(),
+        some => partial_work_failure(
+            &format!("the drain evicted {}", text::count(some, "pod")),
+            failure,
+        ),
+    })?;
+    let count = i64::try_from(all).unwrap_or(i64::MAX);
+    let output = Value::map([
+        ("uid", Value::str(subject.uid())),
+        ("evicted", Value::Int(count)),
+        ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
+    ]);
+    Ok(CallSuccess { output, changed: all > 0 })
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let spent = time_already_spent(before);
-        let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
-        let drained = DrainProgress::select_pods(&subject, on.call).await;
-        let mut drained = drained.map_err(Failure::before_any_change)?;
-        drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
-        let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
-        let stuck = stuck.map_err(|failure| match drained.evicted {
-            0 if drained.is_in_doubt => failure,
-            0 => failure.before_any_change(),
-            some => partial_work_failure(
-                &format!("the drain evicted {}", text::count(some, "pod")),
-                failure,
-            ),
-        })?;
-        let count = i64::try_from(all).unwrap_or(i64::MAX);
-        let output = Value::map([
-            ("uid", Value::str(subject.uid())),
-            ("evicted", Value::Int(count)),
-            ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
-        ]);
-        Ok(CallSuccess { output, changed: all > 0 })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let allowed = string_list_arg(on.call, "allow");
-        let has_approved = !string_list_arg(on.call, "approved").is_empty();
-        let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
-        let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        let words = ["drain", node, "--ignore-daemonsets"];
-        let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
-        vec![format_kubectl_command(&words)]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let allowed = string_list_arg(on.call, "allow");
+    let has_approved = !string_list_arg(on.call, "approved").is_empty();
+    let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
+    let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    let words = ["drain", node, "--ignore-daemonsets"];
+    let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
+    vec![format_kubectl_command(&words)]
 }
 
 /// How much of the step's time earlier attempts have used.

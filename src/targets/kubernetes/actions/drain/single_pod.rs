@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde::Deserialize as _;
 use serde_json::Value as Json;
 
@@ -37,50 +36,43 @@ use quorate_domain::rules::{
     expr::Value,
 };
 
-/// The `kubernetes.evict` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct EvictPod;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.evict",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Evicts one pod within its disruption budget, and waits until it is gone. Static pods and the pods of \
+         a managed etcd are refused.",
+    )
+    .titled("Evict the pod {name}")
+    .with_args(pod_args([allow_arg()]))
+    .with_timeout(Duration::from_mins(2))
+    .writes_survive_rollback()
+    .needs_permissions(&[
+        RequiredRbacRule::new("", "pods", &["get"]),
+        RequiredRbacRule::new("", "pods/eviction", &["create"]),
+    ]);
+    Action::new(spec, evict_pod).with_before_state(read_before_state).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for EvictPod {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.evict",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Evicts one pod within its disruption budget, and waits until it is gone. Static pods and the pods of \
-             a managed etcd are refused.",
-        )
-        .titled("Evict the pod {name}")
-        .with_args(pod_args([allow_arg()]))
-        .with_timeout(Duration::from_mins(2))
-        .writes_survive_rollback()
-        .needs_permissions(&[
-            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] },
-            RequiredRbacRule { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
-        ])
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let (path, server) = (pod_path(on.call)?, connect(on).await?);
+    let pod = evictable_pod(on, &server, &server.get(&path).await?).await?;
+    Ok(Value::map([("uid", Value::str(pod.metadata.uid))]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let (path, server) = (pod_path(on.call)?, connect(on).await?);
-        let pod = evictable_pod(on, &server, &server.get(&path).await?).await?;
-        Ok(Value::map([("uid", Value::str(pod.metadata.uid))]))
-    }
+async fn evict_pod(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    evict_and_wait(on, before.get("uid").and_then(Value::as_str).unwrap_or_default()).await?;
+    Ok(done_without_output(true))
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        evict_and_wait(on, before.get("uid").and_then(Value::as_str).unwrap_or_default()).await?;
-        Ok(done_without_output(true))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let namespace = arg_or_placeholder(on.call, "namespace", "<namespace>");
-        let words =
-            ["-n", namespace, "delete", "pod", arg_or_placeholder(on.call, "name", "<name>")];
-        vec![format!(
-            "{} [as an eviction, within its disruption budget]",
-            format_kubectl_command(&words)
-        )]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let namespace = arg_or_placeholder(on.call, "namespace", "<namespace>");
+    let words = ["-n", namespace, "delete", "pod", arg_or_placeholder(on.call, "name", "<name>")];
+    vec![format!(
+        "{} [as an eviction, within its disruption budget]",
+        format_kubectl_command(&words)
+    )]
 }
 
 /// Parses a pod. Fails if it is protected, or if evicting it loses something that `allow` does not cover.

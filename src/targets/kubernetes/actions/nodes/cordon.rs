@@ -3,7 +3,6 @@
 //! Kubernetes does not record who cordoned a node. quorate marks its own cordon in the same update, and never removes
 //! an operator's.
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::subject::{
@@ -12,93 +11,78 @@ use super::subject::{
 use crate::dispatch::action::{Action, ActionContext, done_without_output};
 use quorate_domain::rules::{
     action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
-    expr::{Type, Value},
+    expr::Type,
 };
 
 /// The annotation that records which run cordoned the node.
 const CORDONED_BY_ANNOTATION: &str = "quorate.dev/cordoned-by";
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] =
-    &[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
-
-/// The `kubernetes.cordon` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct Cordon;
+    &[RequiredRbacRule::new("", "nodes", &["get", "patch"])];
 
 pub(in crate::kubernetes::actions) fn is_cordoned(node: &Json) -> bool {
     node["spec"]["unschedulable"] == true
 }
 
-#[async_trait]
-impl Action for Cordon {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.cordon",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Marks a node as unschedulable. A node that is already cordoned is left unchanged.",
-        )
-        .with_args(vec![node_arg(), uid_arg()])
-        .with_output(Type::record([("uid", Type::Str)]))
-        .undone_by("kubernetes.uncordon")
-        .with_role(quorate_domain::rules::action::Role::Cordon)
-        .disrupts_node()
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let subject = FetchedObject::read_node(on).await?;
-        let run = on.call.run.to_string();
-        // An earlier attempt may have cordoned the node and lost the response.
-        let is_done = is_cordoned(&subject.object)
-            && annotation(&subject.object, CORDONED_BY_ANNOTATION) == Some(&run);
-        let change = |node: &Json| {
-            let patch = json!({
-                "metadata": {"annotations": {CORDONED_BY_ANNOTATION: run}}, "spec": {"unschedulable": true},
-            });
-            Ok((!is_cordoned(node)).then_some(patch))
-        };
-        let object = subject.object.clone();
-        let changed = subject.server.patch_with_retry(&subject.path, object, change).await?;
-        Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+pub(in crate::kubernetes::actions) fn cordon_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.cordon",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Marks a node as unschedulable. A node that is already cordoned is left unchanged.",
+    )
+    .with_args(vec![node_arg(), uid_arg()])
+    .with_output(Type::record([("uid", Type::Str)]))
+    .undone_by("kubernetes.uncordon")
+    .with_role(quorate_domain::rules::action::Role::Cordon)
+    .disrupts_node()
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, cordon).with_commands(|on| {
         vec![format_kubectl_command(&["cordon", arg_or_placeholder(on.call, "node", "<node>")])]
-    }
+    })
 }
 
-/// The `kubernetes.uncordon` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct Uncordon;
+async fn cordon(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let subject = FetchedObject::read_node(on).await?;
+    let run = on.call.run.to_string();
+    // An earlier attempt may have cordoned the node and lost the response.
+    let is_done = is_cordoned(&subject.object)
+        && annotation(&subject.object, CORDONED_BY_ANNOTATION) == Some(&run);
+    let change = |node: &Json| {
+        let patch = json!({
+            "metadata": {"annotations": {CORDONED_BY_ANNOTATION: run}}, "spec": {"unschedulable": true},
+        });
+        Ok((!is_cordoned(node)).then_some(patch))
+    };
+    let object = subject.object.clone();
+    let changed = subject.server.patch_with_retry(&subject.path, object, change).await?;
+    Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
+}
 
-#[async_trait]
-impl Action for Uncordon {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.uncordon",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Reverts this run's `kubernetes.cordon`. A cordon set by anyone else is kept.",
-        )
-        .with_args(vec![node_arg()])
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
+pub(in crate::kubernetes::actions) fn uncordon_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.uncordon",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Reverts this run's `kubernetes.cordon`. A cordon set by anyone else is kept.",
+    )
+    .with_args(vec![node_arg()])
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, uncordon)
+        .with_commands(|on| {
+            vec![format_kubectl_command(&[
+                "uncordon",
+                arg_or_placeholder(on.call, "node", "<node>"),
+            ])]
+        })
+        .with_command_condition("this run cordoned it")
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
-            return Ok(done_without_output(false));
-        };
-        let run = on.call.run.to_string();
-        Ok(done_without_output(uncordon_if_owned(&subject, &run).await?))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format_kubectl_command(&["uncordon", arg_or_placeholder(on.call, "node", "<node>")])]
-    }
-
-    fn command_condition(&self) -> Option<&'static str> {
-        Some("this run cordoned it")
-    }
+async fn uncordon(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
+        return Ok(done_without_output(false));
+    };
+    let run = on.call.run.to_string();
+    Ok(done_without_output(uncordon_if_owned(&subject, &run).await?))
 }
 
 /// Uncordons a node if this run cordoned it.

@@ -3,7 +3,6 @@
 //! If a controller manages the machine, it replaces the deleted one. Deleting a Node also removes its pods from the
 //! API, even those that still run. A new object with the same name is never deleted.
 
-use async_trait::async_trait;
 use quorate_domain::rules::{
     action::{
         ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
@@ -31,100 +30,88 @@ use crate::{
 
 const DELETABLE_KINDS: &[&str] = &["node", "machine"];
 
-/// The `kubernetes.delete` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct DeleteNodeOrMachine;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let what = "The object to delete. `machine` deletes the Cluster API Machine, which shuts down the host and has \
+        it replaced if it belongs to a set. For a node of Karpenter it deletes the Node, and Karpenter ends the machine. \
+        `node` deletes only the Node object.";
+    let spec = ActionSpec::new(
+        "kubernetes.delete",
+        ChangeScope::Nodes,
+        OnResume::Probe,
+        "Deletes a Node or its Cluster API Machine. This cannot be rolled back.",
+    )
+    .with_args(vec![
+        required_arg("what", ArgType::Word(DELETABLE_KINDS), what),
+        node_arg(),
+        uid_arg(),
+    ])
+    .disrupts_node()
+    .with_output(Type::record([("uid", Type::Str), ("path", Type::Str)]))
+    .cannot_be_undone()
+    .needs_permissions(&[
+        RequiredRbacRule::new("", "nodes", &["get", "delete"]),
+        RequiredRbacRule::new("", "pods", &["list"]),
+        RequiredRbacRule::new("cluster.x-k8s.io", "machines", &["get", "delete"]),
+    ])
+    .with_role(Role::DeleteNode);
+    Action::new(spec, delete_node_or_machine)
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for DeleteNodeOrMachine {
-    fn spec(&self) -> ActionSpec {
-        let what = "The object to delete. `machine` deletes the Cluster API Machine, which shuts down the host and has \
-            it replaced if it belongs to a set. For a node of Karpenter it deletes the Node, and Karpenter ends the machine. \
-            `node` deletes only the Node object.";
-        ActionSpec::new(
-            "kubernetes.delete",
-            ChangeScope::Nodes,
-            OnResume::Probe,
-            "Deletes a Node or its Cluster API Machine. This cannot be rolled back.",
-        )
-        .with_args(vec![
-            required_arg("what", ArgType::Word(DELETABLE_KINDS), what),
-            node_arg(),
-            uid_arg(),
-        ])
-        .disrupts_node()
-        .with_output(Type::record([("uid", Type::Str), ("path", Type::Str)]))
-        .cannot_be_undone()
-        .needs_permissions(&[
-            RequiredRbacRule {
-                group: "",
-                resource: "nodes",
-                name: None,
-                verbs: &["get", "delete"],
-            },
-            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-            RequiredRbacRule {
-                group: "cluster.x-k8s.io",
-                resource: "machines",
-                name: None,
-                verbs: &["get", "delete"],
-            },
-        ])
-        .with_role(Role::DeleteNode)
+/// Records the path and UID of the object, so that no other object can be deleted.
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let subject = FetchedObject::read_node(on).await?;
+    own_pod::ensure_absent_from(&subject).await?;
+    let (path, object) = match on.call.text("what") {
+        Some("machine") => find_node_machine(on, &subject).await?,
+        Some(_) | None => (subject.path.clone(), subject.object.clone()),
+    };
+    let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
+    Ok(Value::map([("uid", Value::str(uid)), ("path", Value::str(path))]))
+}
+
+async fn delete_node_or_machine(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<CallSuccess, Failure> {
+    let (path, uid) = target_path_and_uid(before)?;
+    let (server, object) = match read_object_to_delete(on, path).await {
+        Err(refusal) if refusal.is_not_found() => return Ok(delete_output(before, false)),
+        found => found?,
+    };
+    if object["metadata"]["deletionTimestamp"].is_string() {
+        return Ok(delete_output(before, false));
     }
+    server.delete(path, uid).await?;
+    Ok(delete_output(before, true))
+}
 
-    /// Records the path and UID of the object, so that no other object can be deleted.
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let subject = FetchedObject::read_node(on).await?;
-        own_pod::ensure_absent_from(&subject).await?;
-        let (path, object) = match on.call.text("what") {
-            Some("machine") => find_node_machine(on, &subject).await?,
-            Some(_) | None => (subject.path.clone(), subject.object.clone()),
-        };
-        let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
-        Ok(Value::map([("uid", Value::str(uid)), ("path", Value::str(path))]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (path, uid) = target_path_and_uid(before)?;
-        let (server, object) = match read_object_to_delete(on, path).await {
-            Err(refusal) if refusal.is_not_found() => return Ok(delete_output(before, false)),
-            found => found?,
-        };
-        if object["metadata"]["deletionTimestamp"].is_string() {
-            return Ok(delete_output(before, false));
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let (path, uid) = target_path_and_uid(before)?;
+    Ok(match read_object_to_delete(on, path).await {
+        Ok((_, object)) if is_live_with_uid(&object, uid) => {
+            InterruptedCallStatus::not_done(format!("{path} still exists"))
         }
-        server.delete(path, uid).await?;
-        Ok(delete_output(before, true))
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let (path, uid) = target_path_and_uid(before)?;
-        Ok(match read_object_to_delete(on, path).await {
-            Ok((_, object)) if is_live_with_uid(&object, uid) => {
-                InterruptedCallStatus::not_done(format!("{path} still exists"))
-            }
-            Ok(_) => InterruptedCallStatus::Done(delete_output(before, true)),
-            Err(refusal) if refusal.is_not_found() => {
-                InterruptedCallStatus::Done(delete_output(before, true))
-            }
-            Err(refusal) => InterruptedCallStatus::Unknown(refusal.failure.message),
-        })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        if on.call.text("what") == Some("machine") {
-            let machine =
-                format_kubectl_command(&["delete", "machines.cluster.x-k8s.io", "<machine>"]);
-            return vec![format!("{machine} [the Machine of {node:?}; with Karpenter, its Node]")];
+        Ok(_) => InterruptedCallStatus::Done(delete_output(before, true)),
+        Err(refusal) if refusal.is_not_found() => {
+            InterruptedCallStatus::Done(delete_output(before, true))
         }
-        vec![format_kubectl_command(&["delete", "node", node])]
+        Err(refusal) => InterruptedCallStatus::Unknown(refusal.failure.message),
+    })
+}
+
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    if on.call.text("what") == Some("machine") {
+        let machine = format_kubectl_command(&["delete", "machines.cluster.x-k8s.io", "<machine>"]);
+        return vec![format!("{machine} [the Machine of {node:?}; with Karpenter, its Node]")];
     }
+    vec![format_kubectl_command(&["delete", "node", node])]
 }
 
 /// Reads the object to delete, from the management cluster if it is a machine.

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::subject::{annotation, arg_or_placeholder, format_kubectl_command};
@@ -92,93 +91,79 @@ async fn is_on_host(on: ActionContext<'_>, node: &Json) -> Result<bool, Failure>
         || addresses.any(|one| is(&host.address, &one["address"])))
 }
 
-/// The `kubernetes.node` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadNode;
+pub(in crate::kubernetes::actions) fn read_node_action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.node",
+        "Reads whether a node with this name exists, whether it belongs to the host, whether it is Ready, and \
+         when it was created.",
+    )
+    .with_args(host_and_name_args())
+    .with_output(Type::record([
+        ("there", Type::Bool),
+        ("on_host", Type::Bool),
+        ("ready", Type::Bool),
+        ("keeps_services", Type::Bool),
+        ("made_at", Type::Time),
+    ]))
+    .needs_permissions(&[RequiredRbacRule::new("", "nodes", &["get"])]);
+    Action::new(spec, read_node)
+}
 
-#[async_trait]
-impl Action for ReadNode {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.node",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads whether a node with this name exists, whether it belongs to the host, whether it is Ready, and \
-             when it was created.",
-        )
-        .with_args(host_and_name_args())
-        .with_output(Type::record([
-            ("there", Type::Bool),
-            ("on_host", Type::Bool),
-            ("ready", Type::Bool),
-            ("keeps_services", Type::Bool),
-            ("made_at", Type::Time),
-        ]))
-        .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] }])
+async fn read_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let node = read_named_node(on).await?.map_or(Json::Null, |(.., node)| node);
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    let facts = [
+        ("there", !node.is_null()),
+        ("on_host", is_on_host(on, &node).await?),
+        ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
+        ("keeps_services", annotation(&node, KEEP_SERVICES_ANNOTATION) == Some("true")),
+    ];
+    let made = creation_time(&node);
+    let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
+    let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
+    Ok(CallSuccess { output, changed: false })
+}
+
+pub(in crate::kubernetes::actions) fn forget_node_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.forget_node",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Deletes the node that a host registered under this name, if it exists. Stop the kubelet first, or it \
+         registers the node again.",
+    )
+    .with_args([host_and_name_args(), vec![optional_arg("only", ArgType::Word(&["new"]), PREEXISTING_NODE_MESSAGE)]].concat())
+    .cannot_be_undone()
+    .needs_permissions(&[RequiredRbacRule::new("", "nodes", &["get", "delete"])]);
+    Action::new(spec, forget_node).with_commands(forget_node_commands)
+}
+
+async fn forget_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let Some((server, path, node)) = read_named_node(on).await? else {
+        return Ok(done_without_output(false));
+    };
+    if !is_on_host(on, &node).await? {
+        let host = on.call.text("host").unwrap_or_default();
+        let message = format!("{path} does not belong to host {host}, so it was not deleted");
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let node = read_named_node(on).await?.map_or(Json::Null, |(.., node)| node);
-        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-        let facts = [
-            ("there", !node.is_null()),
-            ("on_host", is_on_host(on, &node).await?),
-            ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
-            ("keeps_services", annotation(&node, KEEP_SERVICES_ANNOTATION) == Some("true")),
-        ];
-        let made = creation_time(&node);
-        let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
-        let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
-        Ok(CallSuccess { output, changed: false })
+    if on.call.text("only").is_some() && may_predate_run(&node, on.call.run) {
+        let message = format!(
+            "{path} existed before this run, so it was not deleted. Check which host it belongs to"
+        );
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+    }
+    match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {
+        Err(refusal) if !refusal.is_not_found() => Err(refusal.into()),
+        deleted => Ok(done_without_output(deleted.is_ok())),
     }
 }
 
-/// The `kubernetes.forget_node` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ForgetNode;
-
-#[async_trait]
-impl Action for ForgetNode {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.forget_node",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Deletes the node that a host registered under this name, if it exists. Stop the kubelet first, or it \
-             registers the node again.",
-        )
-        .with_args([host_and_name_args(), vec![optional_arg("only", ArgType::Word(&["new"]), PREEXISTING_NODE_MESSAGE)]].concat())
-        .cannot_be_undone()
-        .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] }])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let Some((server, path, node)) = read_named_node(on).await? else {
-            return Ok(done_without_output(false));
-        };
-        if !is_on_host(on, &node).await? {
-            let host = on.call.text("host").unwrap_or_default();
-            let message = format!("{path} does not belong to host {host}, so it was not deleted");
-            return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
-        }
-        if on.call.text("only").is_some() && may_predate_run(&node, on.call.run) {
-            let message = format!(
-                "{path} existed before this run, so it was not deleted. Check which host it belongs to"
-            );
-            return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
-        }
-        match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {
-            Err(refusal) if !refusal.is_not_found() => Err(refusal.into()),
-            deleted => Ok(done_without_output(deleted.is_ok())),
-        }
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format_kubectl_command(&[
-            "delete",
-            "node",
-            arg_or_placeholder(on.call, "name", "<node>"),
-            "--ignore-not-found",
-        ])]
-    }
+fn forget_node_commands(on: ActionContext<'_>) -> Vec<String> {
+    vec![format_kubectl_command(&[
+        "delete",
+        "node",
+        arg_or_placeholder(on.call, "name", "<node>"),
+        "--ignore-not-found",
+    ])]
 }

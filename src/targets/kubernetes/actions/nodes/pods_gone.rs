@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
@@ -23,13 +22,7 @@ use quorate_domain::{
     base::text,
     host::machines::OUT_OF_SERVICE_TAINT,
     node::evidence::StuckPods,
-    rules::{
-        action::{
-            ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, RequiredRbacRule,
-            Role,
-        },
-        expr::Value,
-    },
+    rules::action::{ActionSpec, CallSuccess, ErrorKind, Failure, RequiredRbacRule, Role},
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -42,48 +35,35 @@ const NAMES_MAX: usize = 5;
 const ATTACHMENTS_PATH: &str = "/apis/storage.k8s.io/v1/volumeattachments";
 const PAGE_SIZE: u32 = 500;
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-    RequiredRbacRule {
-        group: "storage.k8s.io",
-        resource: "volumeattachments",
-        name: None,
-        verbs: &["list"],
-    },
+    RequiredRbacRule::new("", "nodes", &["get"]),
+    RequiredRbacRule::new("", "pods", &["list"]),
+    RequiredRbacRule::new("storage.k8s.io", "volumeattachments", &["list"]),
 ];
 
-/// The `kubernetes.await_pods_gone` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct AwaitPodsGone;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.await_pods_gone",
+        "Waits until the pods that do not tolerate a node's out-of-service taint are gone, and their volumes \
+         are detached. Fails if any remain and the node does not have that taint.",
+    )
+    .with_args(vec![node_arg(), uid_arg()])
+    .with_timeout(DEFAULT_TIMEOUT)
+    .with_role(Role::AwaitPodsGone)
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, await_pods_gone)
+}
 
-#[async_trait]
-impl Action for AwaitPodsGone {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.await_pods_gone",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Waits until the pods that do not tolerate a node's out-of-service taint are gone, and their volumes \
-             are detached. Fails if any remain and the node does not have that taint.",
-        )
-        .with_args(vec![node_arg(), uid_arg()])
-        .with_timeout(DEFAULT_TIMEOUT)
-        .with_role(Role::AwaitPodsGone)
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
-        let mut last_seen = "The API server did not answer.".to_owned();
-        let wait = wait_until_cleared(on, &mut last_seen);
-        let result = timeout(left.saturating_sub(DEADLINE_MARGIN), wait).await;
-        result.unwrap_or_else(|_| {
-            let node = on.call.text("node").unwrap_or_default();
-            let message = format!("Kubernetes did not clear {node} in time. {last_seen}");
-            Err(Failure::new(ErrorKind::Timeout, message))
-        })?;
-        Ok(done_without_output(false))
-    }
+async fn await_pods_gone(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
+    let mut last_seen = "The API server did not answer.".to_owned();
+    let wait = wait_until_cleared(on, &mut last_seen);
+    let result = timeout(left.saturating_sub(DEADLINE_MARGIN), wait).await;
+    result.unwrap_or_else(|_| {
+        let node = on.call.text("node").unwrap_or_default();
+        let message = format!("Kubernetes did not clear {node} in time. {last_seen}");
+        Err(Failure::new(ErrorKind::Timeout, message))
+    })?;
+    Ok(done_without_output(false))
 }
 
 /// What a node still holds.

@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use tokio::{net::TcpStream, time::timeout};
@@ -24,7 +23,7 @@ use quorate_domain::{
             ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
             OnResume, RequiredRbacRule, Role,
         },
-        expr::{Type, Value},
+        expr::Type,
     },
 };
 
@@ -40,7 +39,7 @@ const ADDRESSES_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] =
-    &[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
+    &[RequiredRbacRule::new("", "nodes", &["get", "patch"])];
 
 fn taint_args() -> Vec<ArgSpec> {
     vec![
@@ -97,57 +96,51 @@ fn taints_patch(taints: &[Json], ours: &BTreeMap<String, String>) -> Json {
     json!({"metadata": {"annotations": {TAINTED_BY_ANNOTATION: owner_annotation_value(ours)}}, "spec": {"taints": taints}})
 }
 
-/// The `kubernetes.taint` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct TaintNode;
+pub(in crate::kubernetes::actions) fn taint_node_action() -> Action {
+    let off = "Who or what confirmed that the machine is powered off: a person, or its power controller. \
+        Required for the out-of-service taint, unless the cloud provider reports the machine as shut down.";
+    let mut args = taint_args();
+    args.extend([uid_arg(), optional_arg("off", ArgType::Text, off)]);
+    let spec = ActionSpec::new(
+        "kubernetes.taint",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Adds a taint to a node. Fails if the node has the same taint with a different value.",
+    )
+    .with_args(args)
+    .with_output(Type::record([("uid", Type::Str)]))
+    .undone_by("kubernetes.untaint")
+    .with_role(Role::Taint)
+    .disrupts_node()
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, taint_node).with_commands(taint_node_commands)
+}
 
-#[async_trait]
-impl Action for TaintNode {
-    fn spec(&self) -> ActionSpec {
-        let off = "Who or what confirmed that the machine is powered off: a person, or its power controller. \
-            Required for the out-of-service taint, unless the cloud provider reports the machine as shut down.";
-        let mut args = taint_args();
-        args.extend([uid_arg(), optional_arg("off", ArgType::Text, off)]);
-        ActionSpec::new(
-            "kubernetes.taint",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Adds a taint to a node. Fails if the node has the same taint with a different value.",
-        )
-        .with_args(args)
-        .with_output(Type::record([("uid", Type::Str)]))
-        .undone_by("kubernetes.untaint")
-        .with_role(Role::Taint)
-        .disrupts_node()
-        .needs_permissions(REQUIRED_PERMISSIONS)
+async fn taint_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let subject = FetchedObject::read_node(on).await?;
+    let taint = RequestedTaint::from_call(on.call);
+    if taint.key == OUT_OF_SERVICE_TAINT {
+        ensure_powered_off(&subject, on.call.text("off"))
+            .await
+            .map_err(Failure::before_any_change)?;
     }
+    let run = on.call.run.to_string();
+    let is_done = parse_owner_annotation(&subject.object, TAINTED_BY_ANNOTATION)
+        .get(&taint.ownership_key())
+        == Some(&run);
+    let put = |node: &Json| add_taint_patch(node, &taint, &run);
+    let changed =
+        subject.server.patch_with_retry(&subject.path, subject.object.clone(), put).await?;
+    Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let subject = FetchedObject::read_node(on).await?;
-        let taint = RequestedTaint::from_call(on.call);
-        if taint.key == OUT_OF_SERVICE_TAINT {
-            ensure_powered_off(&subject, on.call.text("off"))
-                .await
-                .map_err(Failure::before_any_change)?;
-        }
-        let run = on.call.run.to_string();
-        let is_done = parse_owner_annotation(&subject.object, TAINTED_BY_ANNOTATION)
-            .get(&taint.ownership_key())
-            == Some(&run);
-        let put = |node: &Json| add_taint_patch(node, &taint, &run);
-        let changed =
-            subject.server.patch_with_retry(&subject.path, subject.object.clone(), put).await?;
-        Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (node, taint) = (
-            arg_or_placeholder(on.call, "node", "<node>"),
-            RequestedTaint::from_call(on.call).to_kubectl_syntax(),
-        );
-        let off = on.call.text("off").map_or_default(|off| format!(" [off: {off:?}]"));
-        vec![format!("{}{off}", format_kubectl_command(&["taint", "nodes", node, &taint]))]
-    }
+fn taint_node_commands(on: ActionContext<'_>) -> Vec<String> {
+    let (node, taint) = (
+        arg_or_placeholder(on.call, "node", "<node>"),
+        RequestedTaint::from_call(on.call).to_kubectl_syntax(),
+    );
+    let off = on.call.text("off").map_or_default(|off| format!(" [off: {off:?}]"));
+    vec![format!("{}{off}", format_kubectl_command(&["taint", "nodes", node, &taint]))]
 }
 
 /// The patch that adds the taint, or `None` if the node already has it.
@@ -226,46 +219,36 @@ async fn address_if_responding((address, port): (IpAddr, u16)) -> Option<IpAddr>
     refusal.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused).then_some(address)
 }
 
-/// The `kubernetes.untaint` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct UntaintNode;
+pub(in crate::kubernetes::actions) fn untaint_node_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.untaint",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Removes a taint that this run added to a node. Taints added by anyone else are kept.",
+    )
+    .with_args(taint_args())
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, untaint_node)
+        .with_commands(untaint_node_commands)
+        .with_command_condition("this run added it")
+}
 
-#[async_trait]
-impl Action for UntaintNode {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.untaint",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Removes a taint that this run added to a node. Taints added by anyone else are kept.",
-        )
-        .with_args(taint_args())
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
+async fn untaint_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
+        return Ok(done_without_output(false));
+    };
+    let (taint, run) = (RequestedTaint::from_call(on.call), on.call.run.to_string());
+    let take_off = |node: &Json| Ok(remove_taint_patch(node, &taint, &run));
+    let object = subject.object.clone();
+    Ok(done_without_output(subject.server.patch_with_retry(&subject.path, object, take_off).await?))
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
-            return Ok(done_without_output(false));
-        };
-        let (taint, run) = (RequestedTaint::from_call(on.call), on.call.run.to_string());
-        let take_off = |node: &Json| Ok(remove_taint_patch(node, &taint, &run));
-        let object = subject.object.clone();
-        Ok(done_without_output(
-            subject.server.patch_with_retry(&subject.path, object, take_off).await?,
-        ))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (node, taint) = (
-            arg_or_placeholder(on.call, "node", "<node>"),
-            RequestedTaint::from_call(on.call).to_kubectl_syntax(),
-        );
-        vec![format_kubectl_command(&["taint", "nodes", node, &format!("{taint}-")])]
-    }
-
-    fn command_condition(&self) -> Option<&'static str> {
-        Some("this run added it")
-    }
+fn untaint_node_commands(on: ActionContext<'_>) -> Vec<String> {
+    let (node, taint) = (
+        arg_or_placeholder(on.call, "node", "<node>"),
+        RequestedTaint::from_call(on.call).to_kubectl_syntax(),
+    );
+    vec![format_kubectl_command(&["taint", "nodes", node, &format!("{taint}-")])]
 }
 
 /// The patch that removes the taint, or `None` if this run did not add it.

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 
@@ -38,130 +37,126 @@ use quorate_domain::{
 /// The most deletions in flight.
 const CONCURRENCY: usize = 8;
 
-/// The action for one kind.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct DeleteObjects {
-    spec: ActionSpec,
-    kind: &'static str,
+pub(in crate::kubernetes::actions) fn delete_pods_action() -> Action {
+    let help = "Deletes up to 5,000 pods, with their grace periods and regardless of disruption budgets. Static pods \
+        and the pods of a managed etcd are refused.";
+    let spec = deletion_spec("kubernetes.delete_pods", help)
+        .titled("Delete pods {place}")
+        .needs_permissions(&[RequiredRbacRule::new("", "pods", &["delete", "list"])]);
+    deletion_action(spec, "pod")
 }
 
-impl DeleteObjects {
-    pub(in crate::kubernetes::actions) fn pods() -> Self {
-        let help = "Deletes up to 5,000 pods, with their grace periods and regardless of disruption budgets. Static pods \
-            and the pods of a managed etcd are refused.";
-        let spec = Self::declare("kubernetes.delete_pods", help)
-            .titled("Delete pods {place}")
-            .needs_permissions(&[RequiredRbacRule {
-                group: "",
-                resource: "pods",
-                name: None,
-                verbs: &["delete", "list"],
-            }]);
-        Self { spec, kind: "pod" }
-    }
+pub(in crate::kubernetes::actions) fn delete_jobs_action() -> Action {
+    let spec = deletion_spec(
+        "kubernetes.delete_jobs",
+        "Deletes up to 5,000 Jobs. Kubernetes then deletes their pods.",
+    )
+    .titled("Delete Jobs {place}")
+    .needs_permissions(&[
+        RequiredRbacRule::new("batch", "jobs", &["delete", "list"]),
+        READ_ETCD_SET,
+    ]);
+    deletion_action(spec, "job")
+}
 
-    pub(in crate::kubernetes::actions) fn jobs() -> Self {
-        let spec = Self::declare(
-            "kubernetes.delete_jobs",
-            "Deletes up to 5,000 Jobs. Kubernetes then deletes their pods.",
-        )
-        .titled("Delete Jobs {place}")
-        .needs_permissions(&[
-            RequiredRbacRule {
-                group: "batch",
-                resource: "jobs",
-                name: None,
-                verbs: &["delete", "list"],
-            },
-            READ_ETCD_SET,
-        ]);
-        Self { spec, kind: "job" }
-    }
+fn deletion_spec(name: &'static str, help: &'static str) -> ActionSpec {
+    let namespace = required_arg("namespace", ArgType::Text, "The namespace.");
+    ActionSpec::new(name, ChangeScope::Nodes, OnResume::Rerun, help)
+        .with_args([namespace].into_iter().chain(selection_args()).collect())
+        .with_output(Type::record([(DELETED_FIELD, Type::list(Type::Str)), ("count", Type::Int)]))
+        .with_timeout(Duration::from_mins(10))
+        .describes_its_change()
+        .writes_survive_rollback()
+}
 
-    fn declare(name: &'static str, help: &'static str) -> ActionSpec {
-        let namespace = required_arg("namespace", ArgType::Text, "The namespace.");
-        ActionSpec::new(name, ChangeScope::Nodes, OnResume::Rerun, help)
-            .with_args([namespace].into_iter().chain(selection_args()).collect())
-            .with_output(Type::record([
-                (DELETED_FIELD, Type::list(Type::Str)),
-                ("count", Type::Int),
-            ]))
-            .with_timeout(Duration::from_mins(10))
-            .describes_its_change()
-            .writes_survive_rollback()
-    }
+fn deletion_action(spec: ActionSpec, kind: &'static str) -> Action {
+    Action::new(spec, async move |on: ActionContext<'_>, before: &Value| {
+        delete(on, kind, before).await
+    })
+    .with_before_state(async move |on: ActionContext<'_>| list_selected(on, kind).await)
+    .with_commands(move |on| {
+        let namespace = arg_or_placeholder(on.call, "namespace", "<namespace>");
+        let command = format_kubectl_command(&["-n", namespace, "delete", kind]);
+        vec![format!("{command} [each selected {kind}, by name]")]
+    })
+}
 
-    /// The API path of the collection, and the name and UID of each selected object that is not being deleted yet.
-    /// Fails if one is protected. With `among`, objects with other UIDs are ignored.
-    async fn select(
-        &self,
-        on: ActionContext<'_>,
-        server: &KubeObjectClient,
-        among: Option<BTreeSet<&str>>,
-    ) -> Result<(String, Vec<(String, String)>), Failure> {
-        let mut found = Vec::new();
-        let mut selection = Selection::for_deletion(self.kind, on.call)?;
-        selection.uids = among.or(selection.uids);
-        let keep = |object: serde_json::Value| {
-            let metadata = &object["metadata"];
-            if metadata["deletionTimestamp"].is_null() {
-                let mirror = &metadata["annotations"][MIRROR_ANNOTATION];
-                let [name, namespace, uid] = ["name", "namespace", "uid"].map(|key| &metadata[key]);
-                found.push(json!({"metadata": {
-                    "name": name, "namespace": namespace, "uid": uid, "annotations": {MIRROR_ANNOTATION: mirror},
-                }}));
-            }
-            Ok(())
-        };
-        let path = selection.for_each(server, keep).await?;
-        let (plural, mut objects) = (format!("{}s", self.kind), Vec::new());
-        for object in found {
-            ensure_unprotected(on.cluster, server, &plural, &object).await?;
-            let field = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
-            objects
-                .push((validate_object_name(field("name"))?.to_owned(), field("uid").to_owned()));
+async fn list_selected(on: ActionContext<'_>, kind: &str) -> Result<Value, Failure> {
+    let (_, objects) = select(on, kind, &connect(on).await?, None).await?;
+    let namespace = on.call.text("namespace").unwrap_or_default();
+    Ok(Value::map([ObjectChange::deletion(kind, namespace, objects).to_entry()]))
+}
+
+/// The API path of the collection, and the name and UID of each selected object that is not being deleted yet.
+/// Fails if one is protected. With `among`, objects with other UIDs are ignored.
+async fn select(
+    on: ActionContext<'_>,
+    kind: &str,
+    server: &KubeObjectClient,
+    among: Option<BTreeSet<&str>>,
+) -> Result<(String, Vec<(String, String)>), Failure> {
+    let mut found = Vec::new();
+    let mut selection = Selection::for_deletion(kind, on.call)?;
+    selection.uids = among.or(selection.uids);
+    let keep = |object: serde_json::Value| {
+        let metadata = &object["metadata"];
+        if metadata["deletionTimestamp"].is_null() {
+            let mirror = &metadata["annotations"][MIRROR_ANNOTATION];
+            let [name, namespace, uid] = ["name", "namespace", "uid"].map(|key| &metadata[key]);
+            found.push(json!({"metadata": {
+                "name": name, "namespace": namespace, "uid": uid, "annotations": {MIRROR_ANNOTATION: mirror},
+            }}));
         }
-        Ok((path, objects))
+        Ok(())
+    };
+    let path = selection.for_each(server, keep).await?;
+    let (plural, mut objects) = (format!("{}s", kind), Vec::new());
+    for object in found {
+        ensure_unprotected(on.cluster, server, &plural, &object).await?;
+        let field = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
+        objects.push((validate_object_name(field("name"))?.to_owned(), field("uid").to_owned()));
     }
+    Ok((path, objects))
+}
 
-    async fn delete(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let listed = ObjectChange::in_state(before).and_then(|change| change.deletes);
-        let listed =
-            listed.ok_or_else(|| invalid("the objects were not listed").before_any_change())?;
-        let uids = listed.iter().map(|(_, uid)| uid.as_str()).collect();
-        let server = connect(on).await.map_err(Failure::before_any_change)?;
-        let (path, objects) =
-            self.select(on, &server, Some(uids)).await.map_err(Failure::before_any_change)?;
-        let mut deleted = Vec::new();
-        if on.call.is_repeated && objects.len() < listed.len() {
-            deleted = find_deleted(&server, &path, listed).await?;
-        }
-        let (total, server, path) = (deleted.len() + objects.len(), &server, &path);
-        let mut results = stream::iter(objects)
+async fn delete(on: ActionContext<'_>, kind: &str, before: &Value) -> Result<CallSuccess, Failure> {
+    let listed = ObjectChange::in_state(before).and_then(|change| change.deletes);
+    let listed =
+        listed.ok_or_else(|| invalid("the objects were not listed").before_any_change())?;
+    let uids = listed.iter().map(|(_, uid)| uid.as_str()).collect();
+    let server = connect(on).await.map_err(Failure::before_any_change)?;
+    let (path, objects) =
+        select(on, kind, &server, Some(uids)).await.map_err(Failure::before_any_change)?;
+    let mut deleted = Vec::new();
+    if on.call.is_repeated && objects.len() < listed.len() {
+        deleted = find_deleted(&server, &path, listed).await?;
+    }
+    let (total, server, path) = (deleted.len() + objects.len(), &server, &path);
+    let mut results =
+        stream::iter(objects)
             .map(|(name, uid)| async move {
                 (server.delete(&format!("{path}/{name}"), &uid).await, name)
             })
             .buffered(CONCURRENCY);
-        // One object that cannot be deleted must not keep the others.
-        let mut failure = None;
-        while let Some((result, name)) = results.next().await {
-            match result {
-                Ok(()) => deleted.push(name),
-                Err(refusal) if refusal.is_not_found() || refusal.code() == 409 => {} // Gone, or replaced.
-                Err(refusal) if refusal.failure.may_be_transient() => {
-                    failure = Some(refusal.failure);
-                    break;
-                }
-                Err(refusal) => failure = failure.or(Some(refusal.failure)),
+    // One object that cannot be deleted must not keep the others.
+    let mut failure = None;
+    while let Some((result, name)) = results.next().await {
+        match result {
+            Ok(()) => deleted.push(name),
+            Err(refusal) if refusal.is_not_found() || refusal.code() == 409 => {} // Gone, or replaced.
+            Err(refusal) if refusal.failure.may_be_transient() => {
+                failure = Some(refusal.failure);
+                break;
             }
+            Err(refusal) => failure = failure.or(Some(refusal.failure)),
         }
-        match failure {
-            None => Ok(deletion_result(deleted)),
-            Some(failure) => {
-                let count = text::count(total, self.kind);
-                let message = format!("deleted {} of {count}: {}", deleted.len(), failure.message);
-                Err(Failure { message, ..failure })
-            }
+    }
+    match failure {
+        None => Ok(deletion_result(deleted)),
+        Some(failure) => {
+            let count = text::count(total, kind);
+            let message = format!("deleted {} of {count}: {}", deleted.len(), failure.message);
+            Err(Failure { message, ..failure })
         }
     }
 }
@@ -192,27 +187,4 @@ pub fn deletion_result(mut names: Vec<String>) -> CallSuccess {
         (Value::Int(i64::try_from(names.len()).unwrap_or(i64::MAX)), !names.is_empty());
     let names = Value::list(names.into_iter().map(Value::str).collect());
     CallSuccess { output: Value::map([(DELETED_FIELD, names), ("count", count)]), changed }
-}
-
-#[async_trait]
-impl Action for DeleteObjects {
-    fn spec(&self) -> ActionSpec {
-        self.spec.clone()
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let (_, objects) = self.select(on, &connect(on).await?, None).await?;
-        let namespace = on.call.text("namespace").unwrap_or_default();
-        Ok(Value::map([ObjectChange::deletion(self.kind, namespace, objects).to_entry()]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        self.delete(on, before).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let words =
-            ["-n", arg_or_placeholder(on.call, "namespace", "<namespace>"), "delete", self.kind];
-        vec![format!("{} [each selected {}, by name]", format_kubectl_command(&words), self.kind)]
-    }
 }

@@ -1,6 +1,5 @@
 //! `kubernetes.events` reads the latest events of one object.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
@@ -12,7 +11,7 @@ use crate::{
     kubernetes::objects::{KubeObjectClient, validate_object_name},
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+    action::{ActionSpec, CallSuccess, Failure, RequiredRbacRule},
     expr::{Type, Value},
 };
 
@@ -20,47 +19,36 @@ use quorate_domain::rules::{
 const EVENTS_MAX: usize = 20;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-pub(super) const LIST_EVENTS: RequiredRbacRule =
-    RequiredRbacRule { group: "", resource: "events", name: None, verbs: &["list"] };
+pub(super) const LIST_EVENTS: RequiredRbacRule = RequiredRbacRule::new("", "events", &["list"]);
 
-/// The `kubernetes.events` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadEvents;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let event = Type::record([
+        ("type", Type::Str),
+        ("reason", Type::Str),
+        ("message", Type::Str),
+        ("count", Type::Int),
+        ("last_seen", Type::Str),
+    ]);
+    let spec = ActionSpec::read_only(
+        "kubernetes.events",
+        "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
+         any more.",
+    )
+    .titled("Read the events of the {kind} {name}")
+    .with_args(object_args([]))
+    .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+    .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
+    .needs_permissions(&[LIST_EVENTS]);
+    Action::new(spec, read_events)
+}
 
-#[async_trait]
-impl Action for ReadEvents {
-    fn spec(&self) -> ActionSpec {
-        let event = Type::record([
-            ("type", Type::Str),
-            ("reason", Type::Str),
-            ("message", Type::Str),
-            ("count", Type::Int),
-            ("last_seen", Type::Str),
-        ]);
-        ActionSpec::new(
-            "kubernetes.events",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
-             any more.",
-        )
-        .titled("Read the events of the {kind} {name}")
-        .with_args(object_args([]))
-        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-        .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
-        .needs_permissions(&[LIST_EVENTS])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let resource =
-            Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
-        let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
-        let kind = discover(&server, resource).await?;
-        kind.collection_path(resource, namespace)?;
-        let events =
-            latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
-        Ok(events_result(&events))
-    }
+async fn read_events(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let resource = Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
+    let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
+    let kind = discover(&server, resource).await?;
+    kind.collection_path(resource, namespace)?;
+    let events = latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
+    Ok(events_result(&events))
 }
 
 /// The parts of an event that a step keeps.

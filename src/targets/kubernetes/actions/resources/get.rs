@@ -1,6 +1,5 @@
 //! `kubernetes.get` reads one object.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
@@ -11,7 +10,7 @@ use crate::dispatch::action::{Action, ActionContext};
 use quorate_domain::{
     base::text,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+        action::{ActionSpec, CallSuccess, Failure, RequiredRbacRule},
         expr::{Type, Value},
     },
 };
@@ -24,34 +23,17 @@ const OMITTED_FIELDS: [(&str, &str); 2] = [
     ("/metadata/annotations", "kubectl.kubernetes.io/last-applied-configuration"),
 ];
 
-/// The `kubernetes.get` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct GetObject;
-
-#[async_trait]
-impl Action for GetObject {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.get",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads one object of up to 64 KiB, which is stored with the run. Secrets are refused.",
-        )
-        .titled("Read the {kind} {name}")
-        .with_args(object_args([]))
-        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-        .with_output(Type::record([("object", Type::Any)]))
-        .needs_permissions(&[RequiredRbacRule {
-            group: NAMED_KIND,
-            resource: NAMED_KIND,
-            name: None,
-            verbs: &["get"],
-        }])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        get(on).await
-    }
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.get",
+        "Reads one object of up to 64 KiB, which is stored with the run. Secrets are refused.",
+    )
+    .titled("Read the {kind} {name}")
+    .with_args(object_args([]))
+    .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+    .with_output(Type::record([("object", Type::Any)]))
+    .needs_permissions(&[RequiredRbacRule::new(NAMED_KIND, NAMED_KIND, &["get"])]);
+    Action::new(spec, get)
 }
 
 async fn get(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -62,77 +61,73 @@ const RESERVED_CONTAINER_FIELDS: &[&str] = &[
 ];
 const RESERVED_POD_FIELDS: &[&str] = &["containers", "initContainers", "restartPolicy"];
 
-/// The `kubernetes.run_job` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RunJob;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let fields = || ArgType::map(ArgType::Any);
+    let argv = "The absolute path of the program in the image, followed by its arguments. No shell is used. \
+        Defaults to the image's own command.";
+    let env = "Environment variables. Do not pass secrets here; use `envFrom` in `container`.";
+    let changes = "What the Job may change. With `nothing`, it must be safe to run twice and without approval.";
+    let container =
+        "More fields of the container, such as `resources`, `envFrom` or `volumeMounts`.";
+    let pod =
+        "More fields of the pod's spec, such as `serviceAccountName`, `nodeName` or `volumes`.";
+    let spec = ActionSpec::new(
+        "kubernetes.run_job",
+        ChangeScope::Data,
+        OnResume::Park,
+        "Runs your own program as a Job, outside the safety checks, and waits for it to succeed. Up to 16 KiB \
+         of its log is stored with the run. Kubernetes stops the Job before the step's timeout.",
+    )
+    .with_args(vec![
+        required_arg("namespace", ArgType::Text, "The namespace to create the Job in."),
+        required_arg("image", ArgType::Text, "The container image, as a literal."),
+        optional_arg("argv", ArgType::Argv, argv),
+        optional_arg("env", ArgType::map(ArgType::Text), env),
+        required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+        optional_arg("container", fields(), container),
+        optional_arg("pod", fields(), pod),
+    ])
+    .needs_literal("image", |_| Ok(()))
+    .titled("Run a Job {place}")
+    .may_use_permissions(&[LIST_EVENTS])
+    .changes_declared_in("changes")
+    .with_output(Type::record([("name", Type::Str), ("log", Type::Str)]))
+    .with_timeout(DEFAULT_TIMEOUT)
+    .needs_permissions(&[
+        RequiredRbacRule::new("batch", "jobs", &["create", "get"]),
+        RequiredRbacRule::new("", "pods", &["list"]),
+        READ_LOG,
+    ]);
+    Action::new(spec, run_job)
+        .with_before_state(read_before_state)
+        .with_commands(commands)
+        .with_command_details(command_details)
+}
 
-#[async_trait]
-impl Action for RunJob {
-    fn spec(&self) -> ActionSpec {
-        let fields = || ArgType::Map(Box::new(ArgType::Any));
-        let argv = "The absolute path of the program in the image, followed by its arguments. No shell is used. \
-            Defaults to the image's own command.";
-        let env = "Environment variables. Do not pass secrets here; use `envFrom` in `container`.";
-        let changes = "What the Job may change. With `nothing`, it must be safe to run twice and without approval.";
-        let container =
-            "More fields of the container, such as `resources`, `envFrom` or `volumeMounts`.";
-        let pod =
-            "More fields of the pod's spec, such as `serviceAccountName`, `nodeName` or `volumes`.";
-        ActionSpec::new(
-            "kubernetes.run_job",
-            ChangeScope::Data,
-            OnResume::Park,
-            "Runs your own program as a Job, outside the safety checks, and waits for it to succeed. Up to 16 KiB \
-             of its log is stored with the run. Kubernetes stops the Job before the step's timeout.",
-        )
-        .with_args(vec![
-            required_arg("namespace", ArgType::Text, "The namespace to create the Job in."),
-            required_arg("image", ArgType::Text, "The container image, as a literal."),
-            optional_arg("argv", ArgType::Argv, argv),
-            optional_arg("env", ArgType::Map(Box::new(ArgType::Text)), env),
-            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-            optional_arg("container", fields(), container),
-            optional_arg("pod", fields(), pod),
-        ])
-        .needs_literal("image", |_| Ok(()))
-        .titled("Run a Job {place}")
-        .may_use_permissions(&[LIST_EVENTS])
-        .changes_declared_in("changes")
-        .with_output(Type::record([("name", Type::Str), ("log", Type::Str)]))
-        .with_timeout(DEFAULT_TIMEOUT)
-        .needs_permissions(&[
-            RequiredRbacRule { group: "batch", resource: "jobs", name: None, verbs: &["create", "get"] },
-            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-            READ_LOG,
-        ])
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    name_arg(on.call, "namespace")?;
+    pod_spec(on.call)?;
+    let prefix = format!("quorate-{:012x}", uuid::Uuid::now_v7().as_u128() & 0xffff_ffff_ffff);
+    Ok(Value::map([("prefix", Value::str(prefix))]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        name_arg(on.call, "namespace")?;
-        pod_spec(on.call)?;
-        let prefix = format!("quorate-{:012x}", uuid::Uuid::now_v7().as_u128() & 0xffff_ffff_ffff);
-        Ok(Value::map([("prefix", Value::str(prefix))]))
-    }
+async fn run_job(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let prefix =
+        validate_object_name(before.get("prefix").and_then(Value::as_str).unwrap_or_default())?;
+    let job = StartedJob::find_or_create(on, prefix).await?;
+    let output = job.wait_for_output().await?;
+    Ok(CallSuccess { output, changed: on.may_change()? })
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let prefix =
-            validate_object_name(before.get("prefix").and_then(Value::as_str).unwrap_or_default())?;
-        let job = StartedJob::find_or_create(on, prefix).await?;
-        let output = job.wait_for_output().await?;
-        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
-        Ok(CallSuccess { output, changed: changes != ChangeScope::Nothing })
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let create =
+        ["-n", arg_or_placeholder(on.call, "namespace", "<namespace>"), "create", "-f", "-"];
+    vec![format!("{} [a Job with this pod]", format_kubectl_command(&create))]
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let create =
-            ["-n", arg_or_placeholder(on.call, "namespace", "<namespace>"), "create", "-f", "-"];
-        vec![format!("{} [a Job with this pod]", format_kubectl_command(&create))]
-    }
-
-    /// Shows the whole pod, because its volumes and service account matter as much as its command.
-    fn command_details(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![pod_spec(on.call).map_or_else(|failure| failure.message, |spec| spec.to_string())]
-    }
+/// Shows the whole pod, because its volumes and service account matter as much as its command.
+fn command_details(on: ActionContext<'_>) -> Vec<String> {
+    vec![pod_spec(on.call).map_or_else(|failure| failure.message, |spec| spec.to_string())]
 }
 
 /// The fields in a map argument, as a JSON object.

@@ -1,6 +1,5 @@
 //! `kubernetes.list` lists the objects that match a selection, with a few fields of each.
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -12,10 +11,7 @@ use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
     base::text,
     rules::{
-        action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, Failure, OnResume,
-            RequiredRbacRule,
-        },
+        action::{ActionSpec, ArgType, Call, CallSuccess, Failure, RequiredRbacRule},
         expr::{Type, Value},
     },
 };
@@ -31,45 +27,35 @@ const DEFAULT_FIELDS: [&str; 5] = [
     "status.phase",
 ];
 
-/// The `kubernetes.list` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ListObjects;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let fields = "More fields to keep of each item, such as `metadata.labels` or `spec.nodeName`. An item always has \
+        its name, namespace, UID, creation time and `status.phase`.";
+    let own =
+        [kind_arg(), optional_arg("namespace", ArgType::Text, "The namespace. By default, all.")];
+    let args = own.into_iter().chain(selection_args());
+    let spec = ActionSpec::read_only(
+        "kubernetes.list",
+        "Lists up to 5,000 objects with up to 2 MiB of their fields, which are stored with the run. Secrets are \
+         refused.",
+    )
+    .titled("List the {kind} objects {place}")
+    .with_args(args.chain([optional_arg("fields", ArgType::list(ArgType::Text), fields)]).collect())
+    .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+    .with_output(Type::record([
+        ("items", Type::list(Type::Any)),
+        ("names", Type::list(Type::Str)),
+        ("count", Type::Int),
+    ]))
+    .with_timeout(std::time::Duration::from_mins(2))
+    .needs_permissions(&[RequiredRbacRule::new(NAMED_KIND, NAMED_KIND, &["list"])]);
+    Action::new(spec, list_objects)
+}
 
-#[async_trait]
-impl Action for ListObjects {
-    fn spec(&self) -> ActionSpec {
-        let fields = "More fields to keep of each item, such as `metadata.labels` or `spec.nodeName`. An item always has \
-            its name, namespace, UID, creation time and `status.phase`.";
-        let own = [
-            kind_arg(),
-            optional_arg("namespace", ArgType::Text, "The namespace. By default, all."),
-        ];
-        let args = own.into_iter().chain(selection_args());
-        ActionSpec::new(
-            "kubernetes.list",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Lists up to 5,000 objects with up to 2 MiB of their fields, which are stored with the run. Secrets are \
-             refused.",
-        )
-        .titled("List the {kind} objects {place}")
-        .with_args(args.chain([optional_arg("fields", ArgType::List(Box::new(ArgType::Text)), fields)]).collect())
-        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-        .with_output(Type::record([
-            ("items", Type::list(Type::Any)),
-            ("names", Type::list(Type::Str)),
-            ("count", Type::Int),
-        ]))
-        .with_timeout(std::time::Duration::from_mins(2))
-        .needs_permissions(&[RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["list"] }])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let selection = Selection::from_call(on.call.text("kind").unwrap_or_default(), on.call)?;
-        let mut listing = Listing::new(on.call);
-        selection.for_each(&connect(on).await?, |object| listing.add(&object)).await?;
-        Ok(listing.finish())
-    }
+async fn list_objects(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let selection = Selection::from_call(on.call.text("kind").unwrap_or_default(), on.call)?;
+    let mut listing = Listing::new(on.call);
+    selection.for_each(&connect(on).await?, |object| listing.add(&object)).await?;
+    Ok(listing.finish())
 }
 
 /// Builds the output of a list.

@@ -1,7 +1,5 @@
 //! `kubernetes.logs` reads the end of a container's log.
 
-use async_trait::async_trait;
-
 use super::subject::{connect, invalid, pod_args, pod_path};
 use crate::{
     dispatch::action::{Action, ActionContext, optional_arg},
@@ -12,7 +10,7 @@ use crate::{
     },
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+    action::{ActionSpec, ArgType, CallSuccess, Failure, RequiredRbacRule},
     expr::{Type, Value},
 };
 
@@ -24,61 +22,53 @@ const DOWNLOAD_BYTES_MAX: usize = 4 << 20;
 /// The most bytes that are journalled, counted from the end.
 const KEPT_BYTES_MAX: usize = 16 << 10;
 
-pub(super) const READ_LOG: RequiredRbacRule =
-    RequiredRbacRule { group: "", resource: "pods/log", name: None, verbs: &["get"] };
+pub(super) const READ_LOG: RequiredRbacRule = RequiredRbacRule::new("", "pods/log", &["get"]);
 
-/// The `kubernetes.logs` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadPodLog;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let instance =
+        "`previous` reads the log from before the container's last restart. Defaults to `current`.";
+    let spec = ActionSpec::read_only(
+        "kubernetes.logs",
+        "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
+    )
+    .titled("Read the log of the pod {name}")
+    .with_args(pod_args([
+        optional_arg(
+            "container",
+            ArgType::Text,
+            "The container's name, if the pod has several. Defaults to the pod's `default-container` annotation.",
+        ),
+        optional_arg(
+            "lines",
+            ArgType::Int,
+            "The number of lines, from 1 to 1000. Defaults to 200.",
+        ),
+        optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
+    ]))
+    .with_output(Type::record([("log", Type::Str)]))
+    .needs_permissions(&[READ_LOG])
+    .may_use_permissions(&[RequiredRbacRule::new("", "pods", &["get"])]);
+    Action::new(spec, read_pod_log)
+}
 
-#[async_trait]
-impl Action for ReadPodLog {
-    fn spec(&self) -> ActionSpec {
-        let instance = "`previous` reads the log from before the container's last restart. Defaults to `current`.";
-        ActionSpec::new(
-            "kubernetes.logs",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
-        )
-        .titled("Read the log of the pod {name}")
-        .with_args(pod_args([
-            optional_arg(
-                "container",
-                ArgType::Text,
-                "The container's name, if the pod has several. Defaults to the pod's `default-container` annotation.",
-            ),
-            optional_arg(
-                "lines",
-                ArgType::Int,
-                "The number of lines, from 1 to 1000. Defaults to 200.",
-            ),
-            optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
-        ]))
-        .with_output(Type::record([("log", Type::Str)]))
-        .needs_permissions(&[READ_LOG])
-        .may_use_permissions(&[RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] }])
+async fn read_pod_log(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let lines = on.call.int("lines").unwrap_or(DEFAULT_LINES);
+    if !(1..=LINES_MAX).contains(&lines) {
+        return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
     }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let lines = on.call.int("lines").unwrap_or(DEFAULT_LINES);
-        if !(1..=LINES_MAX).contains(&lines) {
-            return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
-        }
-        let (pod, server) = (pod_path(on.call)?, connect(on).await?);
-        let container = match on.call.text("container") {
-            Some(name) => Some(name.to_owned()),
-            None => default_container(&server, &pod).await,
-        };
-        let container = container.as_deref().map(validate_object_name).transpose()?;
-        let query = format!(
-            "tailLines={lines}&container={}&previous={}",
-            container.unwrap_or_default(),
-            on.call.text("instance") == Some("previous")
-        );
-        let log = read_log(&server, &pod, &query).await?;
-        Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
-    }
+    let (pod, server) = (pod_path(on.call)?, connect(on).await?);
+    let container = match on.call.text("container") {
+        Some(name) => Some(name.to_owned()),
+        None => default_container(&server, &pod).await,
+    };
+    let container = container.as_deref().map(validate_object_name).transpose()?;
+    let query = format!(
+        "tailLines={lines}&container={}&previous={}",
+        container.unwrap_or_default(),
+        on.call.text("instance") == Some("previous")
+    );
+    let log = read_log(&server, &pod, &query).await?;
+    Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
 }
 
 /// The container that a pod's annotation names, if the pod can be read and has it.

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use serde_json::{Map, Value as Json, json};
 
 use super::{
@@ -42,85 +41,76 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 /// The most attempts on an object that its controller updates at the same time.
 const SENDS_MAX: usize = 16;
 
-/// The `kubernetes.patch` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PatchObject;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let patch = "The fields to set, as a strategic merge patch, or a JSON merge patch for a custom resource. \
+        `null` removes a field.";
+    let restore =
+        "The output `previous` of an earlier patch, to revert it. Use it instead of `patch`.";
+    let spec = ActionSpec::new(
+        "kubernetes.patch",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Changes fields of one object. `previous` holds their old values, for `undo`. Secrets, Nodes, Machines \
+         and the objects of a managed etcd are refused.",
+    )
+    .with_args(object_args([
+        optional_arg("patch", ArgType::map(ArgType::Any), patch),
+        optional_arg("restore", ArgType::map(ArgType::Text), restore),
+    ]))
+    .needs_literal("kind", |kind| Resource::parse_changeable(kind).map(drop))
+    .with_output(Type::record([("previous", Type::record([("uid", Type::Str), ("patch", Type::Str)]))]))
+    .titled("Change the {kind} {name}")
+    .describes_its_change()
+    .change_lasts_without_undo()
+    .needs_permissions(&[
+        RequiredRbacRule::new(NAMED_KIND, NAMED_KIND, &["get", "patch"]),
+        READ_ETCD_SET,
+    ]);
+    Action::new(spec, patch_object).with_before_state(read_before_state).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for PatchObject {
-    fn spec(&self) -> ActionSpec {
-        let patch = "The fields to set, as a strategic merge patch, or a JSON merge patch for a custom resource. \
-            `null` removes a field.";
-        let restore =
-            "The output `previous` of an earlier patch, to revert it. Use it instead of `patch`.";
-        ActionSpec::new(
-            "kubernetes.patch",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Changes fields of one object. `previous` holds their old values, for `undo`. Secrets, Nodes, Machines \
-             and the objects of a managed etcd are refused.",
-        )
-        .with_args(object_args([
-            optional_arg("patch", ArgType::Map(Box::new(ArgType::Any)), patch),
-            optional_arg("restore", ArgType::Map(Box::new(ArgType::Text)), restore),
-        ]))
-        .needs_literal("kind", |kind| Resource::parse_changeable(kind).map(drop))
-        .with_output(Type::record([("previous", Type::record([("uid", Type::Str), ("patch", Type::Str)]))]))
-        .titled("Change the {kind} {name}")
-        .describes_its_change()
-        .change_lasts_without_undo()
-        .needs_permissions(&[
-            RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["get", "patch"] },
-            READ_ETCD_SET,
-        ])
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let request = PatchRequest::from_call(on.call)?;
+    let mut found = fetch_changeable(on, "").await?;
+    let patched = request.dry_run(&mut found).await?;
+    let reverse = restoring_patch(&found.object, &patched);
+    if reverse.len() as u64 > PREVIOUS_BYTES_MAX {
+        let limit = text::bytes(PREVIOUS_BYTES_MAX);
+        return Err(invalid(format!(
+            "{} was left unchanged: the old values exceed the {limit} that a step can record",
+            found.path
+        )));
     }
+    let previous = Value::map([("uid", Value::str(found.uid())), ("patch", Value::str(reverse))]);
+    let kind = on.call.text("kind").unwrap_or_default();
+    Ok(record_previous(&ObjectChange::between(kind, &found.object, &patched), previous))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let request = PatchRequest::from_call(on.call)?;
-        let mut found = fetch_changeable(on, "").await?;
-        let patched = request.dry_run(&mut found).await?;
-        let reverse = restoring_patch(&found.object, &patched);
-        if reverse.len() as u64 > PREVIOUS_BYTES_MAX {
-            let limit = text::bytes(PREVIOUS_BYTES_MAX);
-            return Err(invalid(format!(
-                "{} was left unchanged: the old values exceed the {limit} that a step can record",
-                found.path
-            )));
-        }
-        let previous =
-            Value::map([("uid", Value::str(found.uid())), ("patch", Value::str(reverse))]);
-        let kind = on.call.text("kind").unwrap_or_default();
-        Ok(record_previous(&ObjectChange::between(kind, &found.object, &patched), previous))
+async fn patch_object(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (request, output) = (PatchRequest::from_call(on.call)?, recorded_output(before)?.clone());
+    let reverse = output.get("previous").and_then(|previous| previous.get("patch"));
+    let changed = reverse.and_then(Value::as_str) != Some(EMPTY_PATCH);
+    if changed {
+        let mut found = fetch_recorded(on, "", before).await?;
+        // `restore` overwrites later edits, because a rollback must not stop halfway.
+        let is_allowed = |object: &Json| match request.restores {
+            None => ensure_unedited(before, object),
+            Some(_) => Ok(()),
+        };
+        request.send_until_current(&mut found, PatchMode::Real, is_allowed).await?;
     }
+    Ok(CallSuccess { output, changed })
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (request, output) =
-            (PatchRequest::from_call(on.call)?, recorded_output(before)?.clone());
-        let reverse = output.get("previous").and_then(|previous| previous.get("patch"));
-        let changed = reverse.and_then(Value::as_str) != Some(EMPTY_PATCH);
-        if changed {
-            let mut found = fetch_recorded(on, "", before).await?;
-            // `restore` overwrites later edits, because a rollback must not stop halfway.
-            let is_allowed = |object: &Json| match request.restores {
-                None => ensure_unedited(before, object),
-                Some(_) => Ok(()),
-            };
-            request.send_until_current(&mut found, PatchMode::Real, is_allowed).await?;
-        }
-        Ok(CallSuccess { output, changed })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let request = PatchRequest::from_call(on.call).ok();
-        let patch =
-            request.as_ref().map_or_else(|| "<patch>".to_owned(), |it| it.patch.to_string());
-        let resource = Resource::parse(on.call.text("kind").unwrap_or_default());
-        let is_custom =
-            resource.is_ok_and(|it| it.group.contains('.') && !it.group.ends_with(".k8s.io"));
-        let format =
-            if is_custom || on.call.args.contains_key("restore") { "merge" } else { "strategic" };
-        vec![kubectl_on_object(on.call, "patch", &["--type", format, "-p", &patch])]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let request = PatchRequest::from_call(on.call).ok();
+    let patch = request.as_ref().map_or_else(|| "<patch>".to_owned(), |it| it.patch.to_string());
+    let resource = Resource::parse(on.call.text("kind").unwrap_or_default());
+    let is_custom =
+        resource.is_ok_and(|it| it.group.contains('.') && !it.group.ends_with(".k8s.io"));
+    let format =
+        if is_custom || on.call.args.contains_key("restore") { "merge" } else { "strategic" };
+    vec![kubectl_on_object(on.call, "patch", &["--type", format, "-p", &patch])]
 }
 
 /// Whether a patch takes effect.

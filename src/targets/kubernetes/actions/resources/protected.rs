@@ -17,7 +17,7 @@ use quorate_domain::{
 
 /// The permission that `ensure_unprotected` needs for objects other than pods.
 pub(in crate::kubernetes) const READ_ETCD_SET: RequiredRbacRule =
-    RequiredRbacRule { group: "apps", resource: "statefulsets", name: None, verbs: &["get"] };
+    RequiredRbacRule::new("apps", "statefulsets", &["get"]);
 
 /// Fails if the object, of the resource `plural`, is protected or if that cannot be determined.
 pub(in crate::kubernetes::actions) async fn ensure_unprotected(

@@ -1,7 +1,6 @@
 //! `kubernetes.scale` sets the number of replicas through the `scale` subresource, which needs no permission to change
 //! anything else.
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -28,10 +27,6 @@ const SUBRESOURCE: &str = "/scale";
 /// The kinds with a short name that have the subresource.
 const SCALABLE_KINDS: [&str; 3] = ["deployment", "replicaset", "statefulset"];
 
-/// The `kubernetes.scale` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ScaleObject;
-
 fn check_kind(kind: &str) -> Result<(), String> {
     Resource::parse_changeable(kind)?;
     if kind.contains('.') || SCALABLE_KINDS.contains(&kind) {
@@ -40,55 +35,50 @@ fn check_kind(kind: &str) -> Result<(), String> {
     Err(format!("{kind} cannot be scaled. Use {} or a custom resource", SCALABLE_KINDS.join(", ")))
 }
 
-#[async_trait]
-impl Action for ScaleObject {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.scale",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Sets a workload's number of replicas, without waiting for its pods. `previous` is the old number, \
-             for `undo`. Machines and a managed etcd are refused.",
-        )
-        .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
-        .needs_literal("kind", check_kind)
-        .with_output(Type::record([("previous", Type::Int)]))
-        .titled("Scale the {kind} {name}")
-        .describes_its_change()
-        .change_lasts_without_undo()
-        .needs_permissions(&[
-            RequiredRbacRule { group: NAMED_KIND, resource: "*/scale", name: None, verbs: &["get", "patch"] },
-            READ_ETCD_SET,
-        ])
-    }
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.scale",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Sets a workload's number of replicas, without waiting for its pods. `previous` is the old number, \
+         for `undo`. Machines and a managed etcd are refused.",
+    )
+    .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
+    .needs_literal("kind", check_kind)
+    .with_output(Type::record([("previous", Type::Int)]))
+    .titled("Scale the {kind} {name}")
+    .describes_its_change()
+    .change_lasts_without_undo()
+    .needs_permissions(&[
+        RequiredRbacRule::new(NAMED_KIND, "*/scale", &["get", "patch"]),
+        READ_ETCD_SET,
+    ]);
+    Action::new(spec, scale_object).with_before_state(read_before_state).with_commands(commands)
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let wanted = wanted_replicas(on.call)?;
-        let scale = fetch_changeable(on, SUBRESOURCE).await?;
-        // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
-        set_replicas(&scale, wanted, "&dryRun=All").await?;
-        let (kind, current) = (on.call.text("kind").unwrap_or_default(), current_replicas(&scale));
-        Ok(record_previous(
-            &scale_change(kind, &scale.object, current, wanted),
-            Value::Int(current),
-        ))
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let wanted = wanted_replicas(on.call)?;
+    let scale = fetch_changeable(on, SUBRESOURCE).await?;
+    // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
+    set_replicas(&scale, wanted, "&dryRun=All").await?;
+    let (kind, current) = (on.call.text("kind").unwrap_or_default(), current_replicas(&scale));
+    Ok(record_previous(&scale_change(kind, &scale.object, current, wanted), Value::Int(current)))
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
-        let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
-        ensure_unedited(before, &json!({"spec": {"replicas": current_replicas(&scale)}}))?;
-        set_replicas(&scale, wanted, "").await?;
-        // An interrupted attempt may already have made the change.
-        let changed = current_replicas(&scale) != wanted
-            || output.get("previous") != Some(&Value::Int(wanted));
-        Ok(CallSuccess { output, changed })
-    }
+async fn scale_object(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
+    let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
+    ensure_unedited(before, &json!({"spec": {"replicas": current_replicas(&scale)}}))?;
+    set_replicas(&scale, wanted, "").await?;
+    // An interrupted attempt may already have made the change.
+    let changed =
+        current_replicas(&scale) != wanted || output.get("previous") != Some(&Value::Int(wanted));
+    Ok(CallSuccess { output, changed })
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let replicas = on.call.args.get("replicas").and_then(Value::to_text).unwrap_or_default();
-        vec![kubectl_on_object(on.call, "scale", &["--replicas", &replicas])]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let replicas = on.call.args.get("replicas").and_then(Value::to_text).unwrap_or_default();
+    vec![kubectl_on_object(on.call, "scale", &["--replicas", &replicas])]
 }
 
 /// The change of an object's replicas.

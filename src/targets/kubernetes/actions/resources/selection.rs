@@ -35,11 +35,7 @@ pub(super) fn selection_args() -> [ArgSpec; 5] {
             ArgType::Text,
             "A field selector, such as `spec.nodeName=n1`.",
         ),
-        optional_arg(
-            "names",
-            ArgType::List(Box::new(ArgType::Text)),
-            "Only the objects with these names.",
-        ),
+        optional_arg("names", ArgType::list(ArgType::Text), "Only the objects with these names."),
         optional_arg(
             "state",
             ArgType::Word(&["failed", "succeeded", "finished"]),

@@ -4,7 +4,6 @@
 //! repeats the dry run for each object, and writes the object only if it has not changed since. Fewer changes than
 //! approved are accepted, so that a retry can finish the first try's work.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::manifest::{self, ManifestObject};
@@ -35,8 +34,8 @@ const MAX_APPLY_ATTEMPTS: usize = 8;
 /// A dry run needs the same permissions as a real write.
 const WRITE_VERBS: &[&str] = &["get", "create", "patch"];
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "configmaps", name: None, verbs: WRITE_VERBS },
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: WRITE_VERBS },
+    RequiredRbacRule::new("", "configmaps", WRITE_VERBS),
+    RequiredRbacRule::new("apps", "daemonsets", WRITE_VERBS),
 ];
 
 fn manifest_args() -> Vec<ArgSpec> {
@@ -61,105 +60,89 @@ fn overwrites_conflicts(call: &Call) -> bool {
     call.text("conflicts") == Some("overwrite")
 }
 
-/// The `kubernetes.diff` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct DiffManifest;
-
-#[async_trait]
-impl Action for DiffManifest {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.diff",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Shows what a pinned local manifest would change, using a server-side dry run, with one line per \
-             value. `namespaces` maps the name of each of its existing DaemonSets to the namespace.",
-        )
-        .with_args(manifest_args())
-        .with_output(Type::record([("diff", Type::Str), ("namespaces", Type::map(Type::Str))]))
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let all = manifest::read(on.call).await?;
-        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-        let (mut lines, mut sets) = (Vec::new(), Vec::new());
-        for wanted in &all {
-            let tried = retry_on_conflict(|| dry_run(&server, on.call, wanted)).await?;
-            lines.extend(tried.lines);
-            if wanted.is_daemon_set && tried.version.is_some() {
-                sets.push((wanted.name.as_str(), Value::str(wanted.namespace.as_str())));
-            }
-        }
-        let diff = lines.join("\n");
-        if diff.len() > DIFF_BYTES_MAX {
-            let message = format!(
-                "the diff ({}) is too long to show for approval. Apply the manifest manually",
-                text::bytes(diff.len() as u64)
-            );
-            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
-        }
-        let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
-        Ok(CallSuccess { output, changed: false })
-    }
+pub(in crate::kubernetes::actions) fn diff_manifest_action() -> Action {
+    let spec = ActionSpec::read_only(
+        "kubernetes.diff",
+        "Shows what a pinned local manifest would change, using a server-side dry run, with one line per \
+         value. `namespaces` maps the name of each of its existing DaemonSets to the namespace.",
+    )
+    .with_args(manifest_args())
+    .with_output(Type::record([("diff", Type::Str), ("namespaces", Type::map(Type::Str))]))
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, diff_manifest)
 }
 
-/// The `kubernetes.apply` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ApplyManifest;
-
-#[async_trait]
-impl Action for ApplyManifest {
-    fn spec(&self) -> ActionSpec {
-        let diff = required_arg(
-            "diff",
-            ArgType::Text,
-            "The permitted changes, as returned by `kubernetes.diff`.",
+async fn diff_manifest(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let all = manifest::read(on.call).await?;
+    let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+    let (mut lines, mut sets) = (Vec::new(), Vec::new());
+    for wanted in &all {
+        let tried = retry_on_conflict(|| dry_run(&server, on.call, wanted)).await?;
+        lines.extend(tried.lines);
+        if wanted.is_daemon_set && tried.version.is_some() {
+            sets.push((wanted.name.as_str(), Value::str(wanted.namespace.as_str())));
+        }
+    }
+    let diff = lines.join("\n");
+    if diff.len() > DIFF_BYTES_MAX {
+        let message = format!(
+            "the diff ({}) is too long to show for approval. Apply the manifest manually",
+            text::bytes(diff.len() as u64)
         );
-        ActionSpec::new(
-            "kubernetes.apply",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Applies a pinned local manifest. Fails if that would change anything not shown in `diff`. This cannot \
-             be rolled back.",
-        )
-        .with_args(manifest_args().into_iter().chain([diff]).collect())
-        .with_output(Type::record([("at", Type::Time)]))
-        .always_needs_approval()
-        .writes_survive_rollback()
-        .needs_permissions(REQUIRED_PERMISSIONS)
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message));
     }
+    let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
+    Ok(CallSuccess { output, changed: false })
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let all = manifest::read(on.call).await?;
-        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-        // Check every object before writing any.
-        for wanted in &all {
-            let shown = retry_on_conflict(|| dry_run_matching_diff(&server, on.call, wanted)).await;
-            shown.map_err(Failure::before_any_change)?;
-        }
-        for (nth, wanted) in all.iter().enumerate() {
-            let written = retry_on_conflict(|| apply_if_changed(&server, on.call, wanted)).await;
-            written.map_err(|failure| partial_apply_failure(&all[..nth], failure))?;
-        }
-        let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
-        Ok(CallSuccess { output, changed: !arg_or_placeholder(on.call, "diff", "").is_empty() })
-    }
+pub(in crate::kubernetes::actions) fn apply_manifest_action() -> Action {
+    let diff = required_arg(
+        "diff",
+        ArgType::Text,
+        "The permitted changes, as returned by `kubernetes.diff`.",
+    );
+    let spec = ActionSpec::new(
+        "kubernetes.apply",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Applies a pinned local manifest. Fails if that would change anything not shown in `diff`. This cannot \
+         be rolled back.",
+    )
+    .with_args(manifest_args().into_iter().chain([diff]).collect())
+    .with_output(Type::record([("at", Type::Time)]))
+    .always_needs_approval()
+    .writes_survive_rollback()
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, apply_manifest).with_commands(apply_manifest_commands).with_command_details(
+        |on| arg_or_placeholder(on.call, "diff", "<diff>").lines().map(str::to_owned).collect(),
+    )
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let file = arg_or_placeholder(on.call, "file", "<file>");
-        let mut words = vec!["apply", "--server-side", "--field-manager=quorate", "-f", file];
-        words.extend(overwrites_conflicts(on.call).then_some("--force-conflicts"));
-        let pin = arg_or_placeholder(on.call, "sha256", "<sha256>");
-        vec![format!(
-            "{} [only with the SHA-256 {pin:?}, and these changes]",
-            format_kubectl_command(&words)
-        )]
+async fn apply_manifest(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let all = manifest::read(on.call).await?;
+    let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+    // Check every object before writing any.
+    for wanted in &all {
+        let shown = retry_on_conflict(|| dry_run_matching_diff(&server, on.call, wanted)).await;
+        shown.map_err(Failure::before_any_change)?;
     }
+    for (nth, wanted) in all.iter().enumerate() {
+        let written = retry_on_conflict(|| apply_if_changed(&server, on.call, wanted)).await;
+        written.map_err(|failure| partial_apply_failure(&all[..nth], failure))?;
+    }
+    let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
+    Ok(CallSuccess { output, changed: !arg_or_placeholder(on.call, "diff", "").is_empty() })
+}
 
-    fn command_details(&self, on: ActionContext<'_>) -> Vec<String> {
-        arg_or_placeholder(on.call, "diff", "<diff>").lines().map(str::to_owned).collect()
-    }
+fn apply_manifest_commands(on: ActionContext<'_>) -> Vec<String> {
+    let file = arg_or_placeholder(on.call, "file", "<file>");
+    let mut words = vec!["apply", "--server-side", "--field-manager=quorate", "-f", file];
+    words.extend(overwrites_conflicts(on.call).then_some("--force-conflicts"));
+    let pin = arg_or_placeholder(on.call, "sha256", "<sha256>");
+    vec![format!(
+        "{} [only with the SHA-256 {pin:?}, and these changes]",
+        format_kubectl_command(&words)
+    )]
 }
 
 /// Adds the objects already applied to a failure. The API has no multi-object write, so a later object can still be

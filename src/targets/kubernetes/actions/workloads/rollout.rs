@@ -3,7 +3,6 @@
 //! Workloads are restarted without changing their version. Another version of the network plugin could disconnect more
 //! nodes than the original fault did.
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::workload;
@@ -28,59 +27,34 @@ use quorate_domain::{
 /// The pod template annotation that `kubectl rollout restart` also sets.
 const RESTARTED_AT_ANNOTATION: &str = "kubectl.kubernetes.io/restartedAt";
 
-/// The `kubernetes.rollout_restart` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RolloutRestart;
+pub(in crate::kubernetes::actions) fn rollout_restart_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.rollout_restart",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
+         configuration.",
+    )
+    .titled("Restart the {kind} {name}")
+    .with_args(workload::workload_args())
+    .writes_survive_rollback()
+    .needs_permissions(&[
+        RequiredRbacRule::new("apps", "daemonsets", &["get", "patch"]),
+        RequiredRbacRule::new("apps", "deployments", &["get", "patch"]),
+        RequiredRbacRule::new("apps", "statefulsets", &["get", "patch"]),
+    ]);
+    Action::new(spec, restart).with_commands(rollout_restart_commands)
+}
 
-#[async_trait]
-impl Action for RolloutRestart {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.rollout_restart",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
-             configuration.",
-        )
-        .titled("Restart the {kind} {name}")
-        .with_args(workload::workload_args())
-        .writes_survive_rollback()
-        .needs_permissions(&[
-            RequiredRbacRule {
-                group: "apps",
-                resource: "daemonsets",
-                name: None,
-                verbs: &["get", "patch"],
-            },
-            RequiredRbacRule {
-                group: "apps",
-                resource: "deployments",
-                name: None,
-                verbs: &["get", "patch"],
-            },
-            RequiredRbacRule {
-                group: "apps",
-                resource: "statefulsets",
-                name: None,
-                verbs: &["get", "patch"],
-            },
-        ])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        restart(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let what = workload::kind_and_name(on.call);
-        vec![format_kubectl_command(&[
-            "-n",
-            arg_or_placeholder(on.call, "namespace", "<namespace>"),
-            "rollout",
-            "restart",
-            &what,
-        ])]
-    }
+fn rollout_restart_commands(on: ActionContext<'_>) -> Vec<String> {
+    let what = workload::kind_and_name(on.call);
+    vec![format_kubectl_command(&[
+        "-n",
+        arg_or_placeholder(on.call, "namespace", "<namespace>"),
+        "rollout",
+        "restart",
+        &what,
+    ])]
 }
 
 async fn restart(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
@@ -141,42 +115,34 @@ const NETWORK_PLUGIN_NAMESPACES: &[&str] = &[
 ];
 const KUBE_PROXY_NAME: &str = "kube-proxy";
 
-/// The `kubernetes.network` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct FindNetworkDaemonSets;
+pub(in crate::kubernetes::actions) fn find_network_daemon_sets_action() -> Action {
+    let also =
+        "The names of additional DaemonSets that belong to the pod network, in any namespace.";
+    let spec = ActionSpec::read_only(
+        "kubernetes.network",
+        "Finds the DaemonSets of the pod network: those of well-known CNI plugins, followed by kube-proxy.",
+    )
+    .with_args(vec![optional_arg("also", ArgType::list(ArgType::Text), also)])
+    .with_output(Type::record([
+        ("names", Type::list(Type::Str)),
+        ("namespaces", Type::map(Type::Str)),
+        ("at", Type::Time),
+    ]))
+    .needs_permissions(&[RequiredRbacRule::new("apps", "daemonsets", &["list"])]);
+    Action::new(spec, find_network_daemon_sets)
+}
 
-#[async_trait]
-impl Action for FindNetworkDaemonSets {
-    fn spec(&self) -> ActionSpec {
-        let also =
-            "The names of additional DaemonSets that belong to the pod network, in any namespace.";
-        ActionSpec::new(
-            "kubernetes.network",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Finds the DaemonSets of the pod network: those of well-known CNI plugins, followed by kube-proxy.",
-        )
-        .with_args(vec![optional_arg("also", ArgType::List(Box::new(ArgType::Text)), also)])
-        .with_output(Type::record([
-            ("names", Type::list(Type::Str)),
-            ("namespaces", Type::map(Type::Str)),
-            ("at", Type::Time),
-        ]))
-        .needs_permissions(&[RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (_, mut sets) = get_from_any_server(on.cluster, "/apis/apps/v1/daemonsets").await?;
-        let sets = sets["items"].as_array_mut().map_or_default(std::mem::take);
-        Ok(CallSuccess {
-            output: select_network_daemon_sets(
-                &sets,
-                &extra_daemon_set_names(on.call),
-                on.call.started_at,
-            )?,
-            changed: false,
-        })
-    }
+async fn find_network_daemon_sets(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (_, mut sets) = get_from_any_server(on.cluster, "/apis/apps/v1/daemonsets").await?;
+    let sets = sets["items"].as_array_mut().map_or_default(std::mem::take);
+    Ok(CallSuccess {
+        output: select_network_daemon_sets(
+            &sets,
+            &extra_daemon_set_names(on.call),
+            on.call.started_at,
+        )?,
+        changed: false,
+    })
 }
 
 fn extra_daemon_set_names(call: &Call) -> Vec<&str> {

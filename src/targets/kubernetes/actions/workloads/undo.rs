@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
 
@@ -49,75 +48,65 @@ const TEMPLATE_BYTES_MAX: u64 = 128 << 10;
 const UNBLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const UNBLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-const fn apps(resource: &'static str, verbs: &'static [&'static str]) -> RequiredRbacRule {
-    RequiredRbacRule { group: "apps", resource, name: None, verbs }
-}
-
 const PERMISSIONS: [RequiredRbacRule; 7] = [
-    apps("daemonsets", &["get", "patch"]),
-    apps("deployments", &["get", "patch"]),
-    apps("statefulsets", &["get", "patch"]),
-    apps("replicasets", &["list"]),
-    apps("controllerrevisions", &["list"]),
-    RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
+    RequiredRbacRule::new("apps", "daemonsets", &["get", "patch"]),
+    RequiredRbacRule::new("apps", "deployments", &["get", "patch"]),
+    RequiredRbacRule::new("apps", "statefulsets", &["get", "patch"]),
+    RequiredRbacRule::new("apps", "replicasets", &["list"]),
+    RequiredRbacRule::new("apps", "controllerrevisions", &["list"]),
+    RequiredRbacRule::new("", "pods", &["list"]),
     READ_ETCD_SET,
 ];
 
-/// The `kubernetes.rollout_undo` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RolloutUndo;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let revision = optional_arg(
+        "to_revision",
+        ArgType::Int,
+        "The revision to return to. By default, the previous one.",
+    );
+    let spec = ActionSpec::new(
+        "kubernetes.rollout_undo",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Returns the pod template of a Deployment, DaemonSet or StatefulSet to an earlier revision, without waiting \
+         for its pods. It fails if an unready pod keeps a StatefulSet from rolling back. It does not undo its own \
+         rollback. A managed etcd is refused.",
+    )
+    .titled("Roll back the {kind} {name}")
+    .with_args(workload::workload_args().into_iter().chain([revision]).collect())
+    .with_output(Type::record([("from_revision", Type::Int), ("to_revision", Type::Int)]))
+    .describes_its_change()
+    .change_lasts_without_undo()
+    .needs_permissions(&PERMISSIONS);
+    Action::new(spec, rollout_undo).with_before_state(read_before_state).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for RolloutUndo {
-    fn spec(&self) -> ActionSpec {
-        let revision = optional_arg(
-            "to_revision",
-            ArgType::Int,
-            "The revision to return to. By default, the previous one.",
-        );
-        ActionSpec::new(
-            "kubernetes.rollout_undo",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Returns the pod template of a Deployment, DaemonSet or StatefulSet to an earlier revision, without waiting \
-             for its pods. It fails if an unready pod keeps a StatefulSet from rolling back. It does not undo its own \
-             rollback. A managed etcd is refused.",
-        )
-        .titled("Roll back the {kind} {name}")
-        .with_args(workload::workload_args().into_iter().chain([revision]).collect())
-        .with_output(Type::record([("from_revision", Type::Int), ("to_revision", Type::Int)]))
-        .describes_its_change()
-        .change_lasts_without_undo()
-        .needs_permissions(&PERMISSIONS)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let (server, _, object) = fetch(on).await?;
+    plan_rollback(on.call, &object, &read_revisions(on.call, &server, &object).await?)
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let (server, _, object) = fetch(on).await?;
-        plan_rollback(on.call, &object, &read_revisions(on.call, &server, &object).await?)
+async fn rollout_undo(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let (server, path, object) = fetch(on).await.map_err(Failure::before_any_change)?;
+    server.patch_with_retry(&path, object, |object| rollback_patch(object, before)).await?;
+    if on.call.text("kind") == Some("statefulset") {
+        ensure_rollout_unblocked(on.call, &server, &path).await?;
     }
+    Ok(rollback_result(before))
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let (server, path, object) = fetch(on).await.map_err(Failure::before_any_change)?;
-        server.patch_with_retry(&path, object, |object| rollback_patch(object, before)).await?;
-        if on.call.text("kind") == Some("statefulset") {
-            ensure_rollout_unblocked(on.call, &server, &path).await?;
-        }
-        Ok(rollback_result(before))
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let what = workload::kind_and_name(on.call);
-        let revision = on.call.args.get("to_revision").and_then(Value::to_text);
-        let mut words = vec![
-            "-n",
-            arg_or_placeholder(on.call, "namespace", "<namespace>"),
-            "rollout",
-            "undo",
-            &what,
-        ];
-        words.extend(revision.iter().flat_map(|number| ["--to-revision", number]));
-        vec![format_kubectl_command(&words)]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let what = workload::kind_and_name(on.call);
+    let revision = on.call.args.get("to_revision").and_then(Value::to_text);
+    let mut words = vec![
+        "-n",
+        arg_or_placeholder(on.call, "namespace", "<namespace>"),
+        "rollout",
+        "undo",
+        &what,
+    ];
+    words.extend(revision.iter().flat_map(|number| ["--to-revision", number]));
+    vec![format_kubectl_command(&words)]
 }
 
 /// Reads the workload. Fails if it is protected.

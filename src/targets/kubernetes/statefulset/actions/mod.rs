@@ -6,36 +6,20 @@
 mod pods;
 mod whole;
 
-use std::{fmt, path::PathBuf, time::Duration};
-
-use async_trait::async_trait;
-use futures::future::BoxFuture;
+use std::time::Duration;
 
 use crate::{
-    dispatch::action::{Action, ActionContext},
+    dispatch::action::{Action, Handler},
     kubernetes::actions::nodes::subject::format_kubectl_command,
 };
 use quorate_domain::{
     inventory::platform::PlatformCapability,
-    rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
-        expr::Value,
-    },
+    rules::action::{ActionSpec, CallSuccess, ChangeScope, OnResume},
 };
 
 /// All actions of this module.
-pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
-    let all = whole::set_level_actions().into_iter().chain(pods::pod_actions());
-    all.map(|one| Box::new(one) as Box<dyn Action>).collect()
-}
-
-/// One `statefulset.*` action.
-struct StatefulSetAction {
-    spec: ActionSpec,
-    act: for<'a> fn(ActionContext<'a>) -> BoxFuture<'a, Result<CallSuccess, Failure>>,
-    /// The equivalent `kubectl` arguments, for display. `SET` and `POD` are placeholders for the `StatefulSet` and the
-    /// pod.
-    typed: &'static [&'static str],
+pub(crate) fn all_actions() -> Vec<Action> {
+    whole::set_level_actions().into_iter().chain(pods::pod_actions()).collect()
 }
 
 /// An action spec whose timeout allows for pulling images and attaching volumes.
@@ -52,42 +36,19 @@ fn action_spec(name: &'static str, changes: ChangeScope, help: &'static str) -> 
         .needs_capabilities(needs)
 }
 
-impl fmt::Debug for StatefulSetAction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.spec.name)
-    }
-}
-
-#[async_trait]
-impl Action for StatefulSetAction {
-    fn spec(&self) -> ActionSpec {
-        self.spec.clone()
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        false
-    }
-
-    fn is_retried_during_api_outage(&self) -> bool {
-        true
-    }
-
-    fn lock_path(&self, _: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        Ok(None)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        (self.act)(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+/// An action that only calls the API server. `commands` has the equivalent `kubectl` arguments, for display. `SET` and
+/// `POD` in them stand for the `StatefulSet` and the pod.
+fn set_action(
+    spec: ActionSpec,
+    act: impl for<'a> Handler<'a, (), CallSuccess>,
+    commands: &'static [&'static str],
+) -> Action {
+    Action::new(spec, act).on_server().retried_during_api_outage().with_commands(move |on| {
         let Some(set) = on.cluster.etcd.stateful_set() else { return Vec::new() };
-        let (kubectl, pod) = (
-            format_kubectl_command(&["-n", &set.namespace]),
-            on.call.text("member").unwrap_or("<pod>"),
-        );
-        let whole = format!("statefulset/{}", set.name);
-        let typed = self.typed.iter().map(|words| words.replace("POD", pod).replace("SET", &whole));
-        typed.map(|words| format!("{kubectl} {words}")).collect()
-    }
+        let kubectl = format_kubectl_command(&["-n", &set.namespace]);
+        let pod = on.call.text("member").unwrap_or("<pod>");
+        let set = format!("statefulset/{}", set.name);
+        let commands = commands.iter().map(|args| args.replace("POD", pod).replace("SET", &set));
+        commands.map(|args| format!("{kubectl} {args}")).collect()
+    })
 }

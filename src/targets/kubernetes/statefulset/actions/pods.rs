@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use super::{StatefulSetAction, action_spec};
+use super::{action_spec, set_action};
 use crate::{
-    dispatch::action::{ActionContext, done_without_output, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, member_arg, optional_arg},
     etcd::probe::http_endpoints::check_peer_port,
     kubernetes::statefulset::{
         in_place,
@@ -26,7 +26,7 @@ use quorate_domain::{
     },
 };
 
-pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
+pub(super) fn pod_actions() -> Vec<Action> {
     let open = action_spec(
         "statefulset.open",
         ChangeScope::OwnFiles,
@@ -71,26 +71,18 @@ pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
     )
     .with_args(vec![member_arg()]);
     vec![
-        StatefulSetAction {
-            spec: open,
-            act: |on| Box::pin(open_member_volume(on)),
-            typed: &["create [pod quorate-POD, on the volume of POD]"],
-        },
-        StatefulSetAction {
-            spec: stop,
-            act: |on| Box::pin(self::stop(on)),
-            typed: &["patch SET [so that POD does not run etcd]", "delete pod POD"],
-        },
-        StatefulSetAction {
-            spec: start,
-            act: |on| Box::pin(self::start(on)),
-            typed: &["patch SET [so that POD runs etcd; a stopped pod is replaced]"],
-        },
-        StatefulSetAction {
-            spec: renew,
-            act: |on| Box::pin(recreate_pod(on)),
-            typed: &["delete pod POD"],
-        },
+        set_action(open, open_member_volume, &["create [pod quorate-POD, on the volume of POD]"]),
+        set_action(
+            stop,
+            self::stop,
+            &["patch SET [so that POD does not run etcd]", "delete pod POD"],
+        ),
+        set_action(
+            start,
+            self::start,
+            &["patch SET [so that POD runs etcd; a stopped pod is replaced]"],
+        ),
+        set_action(renew, recreate_pod, &["delete pod POD"]),
     ]
 }
 

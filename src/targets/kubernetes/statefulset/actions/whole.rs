@@ -1,8 +1,8 @@
 //! `statefulset.look`, `hold`, `release`, `set_args`, `reset_args` and `close`, which act on the whole `StatefulSet`.
 
-use super::{StatefulSetAction, action_spec};
+use super::{action_spec, set_action};
 use crate::{
-    dispatch::action::{ActionContext, done_without_output, optional_arg, required_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, optional_arg, required_arg},
     kubernetes::{
         actions::controllers::gitops,
         statefulset::{
@@ -57,7 +57,7 @@ fn hold_action_spec() -> ActionSpec {
     )])
 }
 
-pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
+pub(super) fn set_level_actions() -> Vec<Action> {
     let release = action_spec(
         "statefulset.release",
         ChangeScope::Service,
@@ -85,40 +85,36 @@ pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
         "Removes the helper pods that `statefulset.open` started.",
     );
     vec![
-        StatefulSetAction {
-            spec: probe_action_spec(),
-            act: |on| Box::pin(probe_stateful_set(on)),
-            typed: &[],
-        },
-        StatefulSetAction {
-            spec: hold_action_spec(),
-            act: |on| Box::pin(hold_stateful_set(on)),
-            typed: &[
-                "patch SET [updateStrategy: OnDelete; original settings saved in an annotation]",
-            ],
-        },
-        StatefulSetAction {
-            spec: release,
-            act: |on| Box::pin(release_stateful_set(on)),
-            typed: &["patch SET [original updateStrategy and template]"],
-        },
-        StatefulSetAction {
-            spec: set_args,
-            act: |on| Box::pin(set_pod_start_mode(on, on.call.text("initial_cluster"))),
-            typed: &[
+        set_action(probe_action_spec(), probe_stateful_set, &[]),
+        set_action(
+            hold_action_spec(),
+            hold_stateful_set,
+            &["patch SET [updateStrategy: OnDelete; original settings saved in an annotation]"],
+        ),
+        set_action(
+            release,
+            release_stateful_set,
+            &["patch SET [original updateStrategy and template]"],
+        ),
+        set_action(
+            set_args,
+            async |on: ActionContext<'_>| {
+                set_pod_start_mode(on, on.call.text("initial_cluster")).await
+            },
+            &[
                 "patch SET [initial-cluster-state=existing, initial-cluster as returned by member add]",
             ],
-        },
-        StatefulSetAction {
-            spec: reset_args,
-            act: |on| Box::pin(set_pod_start_mode(on, None)),
-            typed: &["patch SET [initial-cluster without any of its pods]"],
-        },
-        StatefulSetAction {
-            spec: close,
-            act: |on| Box::pin(close_member_volumes(on)),
-            typed: &["delete pods -l app.kubernetes.io/name=quorate-volume"],
-        },
+        ),
+        set_action(
+            reset_args,
+            async |on: ActionContext<'_>| set_pod_start_mode(on, None).await,
+            &["patch SET [initial-cluster without any of its pods]"],
+        ),
+        set_action(
+            close,
+            close_member_volumes,
+            &["delete pods -l app.kubernetes.io/name=quorate-volume"],
+        ),
     ]
 }
 
