@@ -33,6 +33,7 @@ use super::{
     net::{expiry::CertificateExpiryCache, http},
     power,
 };
+use crate::clock::now;
 use quorate_domain::{
     alert::{labels::Labels, silence::Silence},
     api_server::evidence::ApiServerEvidence,
@@ -336,7 +337,6 @@ fn host_of(call: &Call) -> Option<&str> {
 
 /// Probes the nodes, waiting for their first list if necessary.
 async fn probe_nodes(api: &KubernetesTarget) -> NodesEvidence {
-    let now = || Time(jiff::Timestamp::now().as_millisecond());
     Box::pin(api.probe_servers_and_nodes(false, &now)).await.1
 }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod actions;
 pub mod agent;
+mod clock;
 pub mod cluster;
 pub mod detect;
 pub mod dispatch;

@@ -435,6 +435,23 @@ pub struct CallSuccess {
     pub changed: bool,
 }
 
+impl CallSuccess {
+    /// A result whose output has these fields.
+    pub fn new<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>, changed: bool) -> Self {
+        Self { output: Value::map(fields), changed }
+    }
+}
+
+/// A count or size in an output. It saturates at the largest integer.
+pub fn int_value(number: impl TryInto<i64>) -> Value {
+    Value::Int(number.try_into().unwrap_or(i64::MAX))
+}
+
+/// A list of strings in an output.
+pub fn string_list(items: impl IntoIterator<Item = impl ToString>) -> Value {
+    Value::list(items.into_iter().map(|item| Value::str(item.to_string())).collect())
+}
+
 /// The result of checking whether an interrupted call took effect.
 ///
 /// `Done` and `NotDone` need positive evidence. A missing process, response or reading proves nothing, because it may

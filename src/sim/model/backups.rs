@@ -1,9 +1,6 @@
 //! Simulated backup and drill actions.
 
-use super::{
-    action_failure, call_machine_mut, call_member_name, done_with_fields,
-    etcd::snapshot_output_fields,
-};
+use super::{call_machine_mut, call_member_name, etcd::snapshot_output_fields};
 use crate::world::SimClusterModel;
 use quorate_domain::rules::{
     action::{Call, CallSuccess, ErrorKind, Failure},
@@ -23,7 +20,7 @@ pub(crate) fn back_up(world: &mut SimClusterModel, member: &str) {
 /// The model's disks are never full.
 pub(super) fn prune(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     call_machine_mut(world, call)?;
-    Ok(done_with_fields([("removed_runs", Value::list(Vec::new()))], false))
+    Ok(CallSuccess::new([("removed_runs", Value::list(Vec::new()))], false))
 }
 
 pub(super) fn keep_backup(
@@ -35,7 +32,7 @@ pub(super) fn keep_backup(
     places.extend(snapshot.map(|data| (BACKUP_PATH.to_owned(), data)));
     let (bytes, removed) = (("backup_bytes", Value::Int(20_480)), ("removed", Value::Int(0)));
     let for_space = ("removed_for_space", Value::Int(0));
-    Ok(done_with_fields([("path", Value::str(BACKUP_PATH)), bytes, removed, for_space], true))
+    Ok(CallSuccess::new([("path", Value::str(BACKUP_PATH)), bytes, removed, for_space], true))
 }
 
 /// The model has no server disk, so the backup is stored with the member, where `upload` finds it.
@@ -44,13 +41,13 @@ pub(super) fn save_backup(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     if call.text("from") == Some("endpoints") {
-        return Err(action_failure(ErrorKind::NotFound, "no voter follows a leader"));
+        return Err(Failure::new(ErrorKind::NotFound, "no voter follows a leader"));
     }
     let machine = call_machine_mut(world, call)?;
     let is_serving = machine.process.as_ref().is_some_and(|process| !process.silent);
     let data = machine.data.clone().filter(|_| is_serving);
     let data =
-        data.ok_or_else(|| action_failure(ErrorKind::Unavailable, "etcd is not responding"))?;
+        data.ok_or_else(|| Failure::new(ErrorKind::Unavailable, "etcd is not responding"))?;
     let fields = [
         ("path", Value::str(BACKUP_PATH)),
         ("revision", Value::Int(data.revision)),
@@ -59,7 +56,7 @@ pub(super) fn save_backup(
         ("removed_for_space", Value::Int(0)),
     ];
     machine.places.insert(BACKUP_PATH.to_owned(), data);
-    Ok(done_with_fields(fields, true))
+    Ok(CallSuccess::new(fields, true))
 }
 
 pub(super) fn take_backup(
@@ -68,20 +65,20 @@ pub(super) fn take_backup(
 ) -> Result<CallSuccess, Failure> {
     let places = &mut call_machine_mut(world, call)?.places;
     let data = places.get(BACKUP_PATH).cloned();
-    let data = data.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no backup"))?;
+    let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no backup"))?;
     places.insert(format!("/snapshot/{}", call_member_name(call)), data.clone());
     let fields = snapshot_output_fields(call, &data)
         .into_iter()
         .chain([("backup_of", Value::str("before"))]);
-    Ok(CallSuccess { output: Value::map(fields), changed: true })
+    Ok(CallSuccess::new(fields, true))
 }
 
 pub(super) fn upload(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let data = call_machine_mut(world, call)?.places.get(BACKUP_PATH).cloned();
     world.bucket =
-        Some(data.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no backup"))?);
+        Some(data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no backup"))?);
     let none = || Value::list(Vec::new());
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [("url", Value::str(BACKUP_OBJECT_URL)), ("removed_runs", none()), ("warnings", none())],
         true,
     ))
@@ -91,7 +88,7 @@ pub(super) fn download(world: &mut SimClusterModel, call: &Call) -> Result<CallS
     let data = world
         .bucket
         .clone()
-        .ok_or_else(|| action_failure(ErrorKind::NotFound, "the bucket has no backup"))?;
+        .ok_or_else(|| Failure::new(ErrorKind::NotFound, "the bucket has no backup"))?;
     let kept = call_machine_mut(world, call)?
         .places
         .entry(BACKUP_PATH.to_owned())
@@ -99,7 +96,7 @@ pub(super) fn download(world: &mut SimClusterModel, call: &Call) -> Result<CallS
     if kept.revision < data.revision {
         *kept = data;
     }
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [("url", Value::str(BACKUP_OBJECT_URL)), ("warnings", Value::list(Vec::new()))],
         true,
     ))
@@ -107,7 +104,7 @@ pub(super) fn download(world: &mut SimClusterModel, call: &Call) -> Result<CallS
 
 pub(super) fn run_drill(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     call_machine_mut(world, call)?;
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [("recovery_ms", Value::Int(7_000)), ("loss_revisions", Value::Int(0))],
         false,
     ))

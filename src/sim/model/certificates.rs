@@ -1,6 +1,6 @@
 //! Simulated actions on kubeadm's certificates.
 
-use super::{action_failure, call_machine_mut, call_member_name, done_with_fields};
+use super::{call_machine_mut, call_member_name};
 use crate::{
     SimulatedCertificateState, SimulatedNodeState, certificates::expiry, look::host_name_of,
     services::node_on_host, world::SimClusterModel,
@@ -19,7 +19,7 @@ fn call_certificates_mut<'w>(
 ) -> Result<&'w mut SimulatedCertificateState, Failure> {
     call_machine_mut(world, call)?;
     let found = world.certificates.members.get_mut(&call_member_name(call));
-    found.ok_or_else(|| action_failure(ErrorKind::NotFound, "kubeadm manages no certificates here"))
+    found.ok_or_else(|| Failure::new(ErrorKind::NotFound, "kubeadm manages no certificates here"))
 }
 
 pub(super) fn inspect(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -33,10 +33,10 @@ pub(super) fn inspect(world: &mut SimClusterModel, call: &Call) -> Result<CallSu
         ("services", Value::list(plane.map(|_| Value::str(API_SERVER)).into_iter().collect())),
         ("kubelet", Value::Bool(node.is_none_or(|node| node.state != SimulatedNodeState::Dead))),
     ];
-    Ok(done_with_fields(fields, false))
+    Ok(CallSuccess::new(fields, false))
 }
 
 pub(super) fn renew(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     *call_certificates_mut(world, call)? = SimulatedCertificateState::Valid;
-    Ok(done_with_fields([("old_files", Value::str(format!("/certificates-{}", call.run)))], true))
+    Ok(CallSuccess::new([("old_files", Value::str(format!("/certificates-{}", call.run)))], true))
 }

@@ -1,6 +1,6 @@
 //! Simulated corruption of members' data, and the actions that find it.
 
-use super::{action_failure, etcd::data_hash};
+use super::etcd::data_hash;
 use crate::world::{SimClusterModel, SimMemberData};
 use quorate_domain::{
     etcd::health::{
@@ -20,7 +20,7 @@ pub(super) fn served_hash(world: &SimClusterModel, data: &SimMemberData) -> i64 
 }
 
 pub(super) fn find_corrupt_member(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
-    let unavailable = |message: &str| action_failure(ErrorKind::Unavailable, message);
+    let unavailable = |message: &str| Failure::new(ErrorKind::Unavailable, message);
     let cluster =
         world.cluster_with_leader().ok_or_else(|| unavailable("the cluster has no leader"))?;
     let mut hashes = VoterHashes::new();

@@ -4,8 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    action_failure, call_data_path, call_location_key, call_machine_mut, call_member_name,
-    done_with_fields, require_stopped_machine,
+    call_data_path, call_location_key, call_machine_mut, call_member_name, require_stopped_machine,
 };
 use crate::world::{ETCD_VERSION, SimClusterModel, SimMemberData, SimMembershipEntry};
 use quorate_domain::{
@@ -39,9 +38,9 @@ pub(super) fn take_snapshot(
     };
     let data = read
         .cloned()
-        .ok_or_else(|| action_failure(ErrorKind::Unavailable, "etcd is not responding"))?;
+        .ok_or_else(|| Failure::new(ErrorKind::Unavailable, "etcd is not responding"))?;
     machine.places.insert(format!("/snapshot/{}", call_member_name(call)), data.clone());
-    Ok(done_with_fields(snapshot_output_fields(call, &data), true))
+    Ok(CallSuccess::new(snapshot_output_fields(call, &data), true))
 }
 
 /// The output fields that describe a snapshot.
@@ -77,7 +76,7 @@ fn scratch_output(pid: u32, data: &SimMemberData) -> CallSuccess {
         ("commit_index", Value::Int(data.revision + 7)),
         ("discarded", Value::Int(0)),
     ];
-    done_with_fields(fields, true)
+    CallSuccess::new(fields, true)
 }
 
 pub(super) fn scratch_start(
@@ -87,8 +86,7 @@ pub(super) fn scratch_start(
     let pid = world.next_unique_number();
     let machine = call_machine_mut(world, call)?;
     let data = machine.places.get("scratch").cloned();
-    let data =
-        data.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no scratch copy"))?;
+    let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no scratch copy"))?;
     machine.scratch = Some(pid);
     Ok(scratch_output(pid, &data))
 }
@@ -113,7 +111,7 @@ pub(super) fn scratch_stop(
     let machine = call_machine_mut(world, call)?;
     let copy = machine.places.remove("scratch");
     let process = machine.scratch.take();
-    Ok(done_with_fields([], copy.is_some() || process.is_some()))
+    Ok(CallSuccess::new([], copy.is_some() || process.is_some()))
 }
 
 pub(super) fn choose_survivor(
@@ -154,9 +152,9 @@ pub(super) fn read_last_wal_entry(
 ) -> Result<CallSuccess, Failure> {
     let machine = call_machine_mut(world, call)?;
     let data = machine.data.as_ref().or(machine.places.get(&format!("{}/old", call.run)));
-    let data = data.ok_or_else(|| action_failure(ErrorKind::NotFound, "the member has no WAL"))?;
+    let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "the member has no WAL"))?;
     let id = ("member_id", Value::str(data.id.to_string()));
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [("index", Value::Int(data.revision + 7)), ("term", Value::Int(2)), id],
         false,
     ))
@@ -169,7 +167,7 @@ pub(super) fn check_may_force(
     let is_flagged =
         call_machine_mut(world, call).is_ok_and(|one| one.flagged && one.process.is_some());
     force::reject_force_new_cluster_flag(call, is_flagged.then(|| "in its arguments".into()))?;
-    Ok(done_with_fields([], false))
+    Ok(CallSuccess::new([], false))
 }
 
 pub(super) fn restore_snapshot(
@@ -188,12 +186,12 @@ pub(super) fn restore_snapshot(
     let machine = require_stopped_machine(world, call)?;
     let source = call.text("snapshot").and_then(|path| machine.places.get(path)).cloned();
     let source =
-        source.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no such snapshot"))?;
+        source.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no such snapshot"))?;
     let to = call_location_key(call).unwrap_or_default();
     let was_swapped = machine.places.contains_key(&format!("{}/old", call.run))
         || machine.restored_by == Some(call.run);
     if machine.data.is_none() && machine.places.contains_key(&to) && was_swapped {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::Conflict,
             "the destination holds the only copy of the data",
         ));
@@ -201,7 +199,7 @@ pub(super) fn restore_snapshot(
     if call.text("by") == Some("force") {
         let own = machine.data.clone();
         let own =
-            own.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no data to copy"))?;
+            own.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no data to copy"))?;
         machine.places.insert(to, SimMemberData { mark, log, alone: true, ..own.clone() });
         return Ok(restore_output(call, &own));
     }
@@ -234,7 +232,7 @@ fn restore_output(call: &Call, data: &SimMemberData) -> CallSuccess {
         ("cluster_id", Value::str(data.cluster_id.to_string())),
         ("revision", Value::Int(data.revision)),
     ];
-    done_with_fields(fields, true)
+    CallSuccess::new(fields, true)
 }
 
 pub(super) fn acquire_claim(
@@ -243,9 +241,9 @@ pub(super) fn acquire_claim(
 ) -> Result<CallSuccess, Failure> {
     let in_force = world.claim_at(call.started_at).filter(Claim::is_in_force);
     if let Some(other) = in_force.filter(|claim| call.is_blocked_by_claim(claim.run)) {
-        return Err(action_failure(ErrorKind::Conflict, &other.to_string()));
+        return Err(Failure::new(ErrorKind::Conflict, &other.to_string()));
     }
     let (since, by) = (call.started_at, "the model".to_owned());
     world.claim = Some(Claim { run: call.run, by, since, since_renewal: Duration::ZERO });
-    Ok(done_with_fields([], true))
+    Ok(CallSuccess::new([], true))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    action_failure, before_flag, call_data_path, call_location_key, call_machine_mut,
-    call_member_name, done_with_fields, membership, require_stopped_machine,
+    before_flag, call_data_path, call_location_key, call_machine_mut, call_member_name, membership,
+    require_stopped_machine,
 };
 use crate::world::{SimClusterModel, SimMachine, SimMemberData};
 use quorate_domain::{
@@ -47,12 +47,12 @@ pub(super) fn free_space_output() -> CallSuccess {
         ("enough", Value::Bool(true)),
         ("backups_enough", Value::Bool(true)),
     ];
-    done_with_fields(fields, false)
+    CallSuccess::new(fields, false)
 }
 
 fn move_output(call: &Call, had_data: bool) -> CallSuccess {
     let moved = ("moved", Value::list(vec![call_data_path(call)]));
-    done_with_fields(
+    CallSuccess::new(
         [("path", call_data_path(call)), moved, ("had_data", Value::Bool(had_data))],
         had_data,
     )
@@ -67,7 +67,7 @@ pub(super) fn copy_data(world: &mut SimClusterModel, call: &Call) -> Result<Call
     };
     let data = moved
         .map_or(machine.data.clone(), |place| machine.places.get(&place).cloned())
-        .ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no data to copy"))?;
+        .ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no data to copy"))?;
     let before = machine.places.insert(call_location_key(call).unwrap_or_default(), data.clone());
     let fields = [
         ("path", call_data_path(call)),
@@ -75,7 +75,7 @@ pub(super) fn copy_data(world: &mut SimClusterModel, call: &Call) -> Result<Call
         ("bytes", Value::Int(1 << 26)),
         ("sha256", Value::str("00".repeat(32))),
     ];
-    Ok(done_with_fields(fields, before != Some(data)))
+    Ok(CallSuccess::new(fields, before != Some(data)))
 }
 
 /// The key in `SimMachine::places` under which data is moved aside. A member may fail to join several times in one run,
@@ -105,7 +105,7 @@ pub(super) fn move_data_out(
         } else {
             "the destination already exists"
         };
-        return Err(unlooked(action_failure(ErrorKind::Conflict, why)));
+        return Err(unlooked(Failure::new(ErrorKind::Conflict, why)));
     }
     machine.places.insert(place, data);
     Ok(move_output(call, true))
@@ -153,19 +153,19 @@ pub(super) fn move_data_in(
     let is_home =
         |machine: &SimMachine| machine.data.is_some() && !machine.places.contains_key(&place);
     if is_home(call_machine_mut(world, call)?) {
-        return Ok(done_with_fields([("path", call_data_path(call))], false));
+        return Ok(CallSuccess::new([("path", call_data_path(call))], false));
     }
     let machine = require_stopped_machine(world, call)?;
     if machine.data.is_some() {
-        return Err(action_failure(ErrorKind::Conflict, "the data directory is not empty"));
+        return Err(Failure::new(ErrorKind::Conflict, "the data directory is not empty"));
     }
     let data = machine.places.remove(&place);
-    let data = data
-        .ok_or_else(|| action_failure(ErrorKind::NotFound, "the source directory has no data"))?;
+    let data =
+        data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "the source directory has no data"))?;
     machine.restored = (call.text("from") == Some("new")).then_some(data.log).or(machine.restored);
     machine.restored_by = (call.text("from") == Some("new")).then_some(call.run);
     machine.data = Some(data);
-    Ok(done_with_fields([("path", call_data_path(call))], true))
+    Ok(CallSuccess::new([("path", call_data_path(call))], true))
 }
 
 pub(super) fn probe_move_in(
@@ -174,7 +174,7 @@ pub(super) fn probe_move_in(
     before: &Value,
 ) -> InterruptedCallStatus {
     match data_presence(world, call, before) {
-        (true, false) => InterruptedCallStatus::Done(done_with_fields(
+        (true, false) => InterruptedCallStatus::Done(CallSuccess::new(
             [("path", call_data_path(call))],
             !before_flag(before, "data"),
         )),
@@ -198,7 +198,7 @@ pub(super) fn start_member(
     let (leading, damaged) = (world.cluster_with_leader(), world.storage.damaged.clone());
     let machine = call_machine_mut(world, call)?;
     let started = |pid: u32, changed| {
-        done_with_fields(
+        CallSuccess::new(
             [("pid", Value::Int(pid.into())), ("started_at", Value::Time(call.started_at.0))],
             changed,
         )
@@ -207,10 +207,10 @@ pub(super) fn start_member(
         return Ok(started(process.pid, false));
     }
     if machine.masked {
-        return Err(action_failure(ErrorKind::Tool, "the service is masked"));
+        return Err(Failure::new(ErrorKind::Tool, "the service is masked"));
     }
     if machine.data.as_ref().is_some_and(|data| damaged.contains(&data.id)) {
-        return Err(action_failure(ErrorKind::Tool, "etcd exited: walpb: crc mismatch"));
+        return Err(Failure::new(ErrorKind::Tool, "etcd exited: walpb: crc mismatch"));
     }
     machine.is_stopped_cleanly = false;
     let joins = machine.args.as_ref().is_some_and(|args| {
@@ -218,7 +218,7 @@ pub(super) fn start_member(
     });
     if machine.data.is_none() {
         if !joins {
-            return Err(action_failure(
+            return Err(Failure::new(
                 ErrorKind::Invalid,
                 "the data directory is empty and initial-cluster-state=existing is not set",
             ));
@@ -257,7 +257,7 @@ pub(super) fn probe_start(
     if let Some(process) = &machine.process {
         let at = Value::Time(process.started_at.0);
         let fields = [("pid", Value::Int(process.pid.into())), ("started_at", at)];
-        return InterruptedCallStatus::Done(done_with_fields(
+        return InterruptedCallStatus::Done(CallSuccess::new(
             fields,
             !before_flag(before, "running"),
         ));
@@ -286,7 +286,7 @@ pub(super) fn kill_hung_member(
 ) -> Result<CallSuccess, Failure> {
     let process = &mut call_machine_mut(world, call)?.process;
     let hung = process.take_if(|process| process.hung);
-    Ok(done_with_fields([("spared", Value::Bool(process.is_some()))], hung.is_some()))
+    Ok(CallSuccess::new([("spared", Value::Bool(process.is_some()))], hung.is_some()))
 }
 
 pub(super) fn stop_member(
@@ -295,7 +295,7 @@ pub(super) fn stop_member(
 ) -> Result<CallSuccess, Failure> {
     let machine = call_machine_mut(world, call)?;
     if machine.process.as_ref().is_some_and(|process| process.hung) {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::Conflict,
             "the process is hung, so no stop signal was sent",
         ));
@@ -305,7 +305,7 @@ pub(super) fn stop_member(
     let ended_by = Value::str(if process.is_some() { "term" } else { "was_gone" });
     let changed = process.is_some();
     let pid = process.map(|process| ("pid", Value::Int(process.pid.into())));
-    Ok(CallSuccess { output: Value::map([("ended_by", ended_by)].into_iter().chain(pid)), changed })
+    Ok(CallSuccess::new([("ended_by", ended_by)].into_iter().chain(pid), changed))
 }
 
 pub(super) fn probe_stop(
@@ -315,7 +315,7 @@ pub(super) fn probe_stop(
 ) -> InterruptedCallStatus {
     match world.machine_of(call).and_then(|machine| machine.process.as_ref()) {
         Some(_) => InterruptedCallStatus::not_done("the member is still running"),
-        None => InterruptedCallStatus::Done(done_with_fields(
+        None => InterruptedCallStatus::Done(CallSuccess::new(
             [("ended_by", Value::str("term"))],
             before_flag(before, "running"),
         )),
@@ -350,7 +350,7 @@ pub(super) fn inspect_member(
     let left_by = machine.masked_by.filter(|run| machine.masked && *run != call.run);
     let fields = fields.into_iter().chain(on.map(|(name, text)| (name, Value::str(text))));
     let fields = fields.chain(left_by.map(|run| ("left_by", Value::str(run.to_string()))));
-    Ok(CallSuccess { output: Value::map(fields), changed: false })
+    Ok(CallSuccess::new(fields, false))
 }
 
 pub(super) fn set_masked(
@@ -360,10 +360,10 @@ pub(super) fn set_masked(
 ) -> Result<CallSuccess, Failure> {
     let machine = call_machine_mut(world, call)?;
     if call.text("whose") == Some("ours") && machine.masked_by != Some(call.run) {
-        return Ok(done_with_fields([], false));
+        return Ok(CallSuccess::new([], false));
     }
     if masked && machine.restored_by == Some(call.run) && machine.process.is_some() {
-        let failure = action_failure(
+        let failure = Failure::new(
             ErrorKind::Conflict,
             "the member was already started on the restored data",
         );
@@ -377,11 +377,11 @@ pub(super) fn set_masked(
         machine.masked_by = (masked && !is_by_hand).then_some(call.run);
     }
     let put = masked.then_some(("put", Value::Bool(changed || was_left)));
-    Ok(CallSuccess { output: Value::map(put), changed })
+    Ok(CallSuccess::new(put, changed))
 }
 
 pub(super) fn reset_args(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
-    Ok(done_with_fields([], call_machine_mut(world, call)?.args.take().is_some()))
+    Ok(CallSuccess::new([], call_machine_mut(world, call)?.args.take().is_some()))
 }
 
 pub(super) fn set_args(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -392,5 +392,5 @@ pub(super) fn set_args(world: &mut SimClusterModel, call: &Call) -> Result<CallS
         .collect();
     let changed = machine.args.as_ref() != Some(&wanted);
     machine.args = Some(wanted);
-    Ok(done_with_fields([("residue", Value::list(vec![Value::str("args")]))], changed))
+    Ok(CallSuccess::new([("residue", Value::list(vec![Value::str("args")]))], changed))
 }

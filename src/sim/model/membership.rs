@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    action_failure, call_machine_mut, call_member_name, corruption::served_hash, done_with_fields,
-};
+use super::{call_machine_mut, call_member_name, corruption::served_hash};
 use crate::{
     look,
     world::{SimClusterModel, SimMemberData, SimMembershipEntry},
@@ -12,15 +10,17 @@ use crate::{
 use quorate_domain::{
     base::id::{EtcdId, MemberName},
     rules::{
-        action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
+        action::{
+            Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus, int_value, string_list,
+        },
         expr::Value,
     },
 };
 
-fn require_cluster_with_leader(world: &SimClusterModel) -> Result<EtcdId, Failure> {
+pub(super) fn require_cluster_with_leader(world: &SimClusterModel) -> Result<EtcdId, Failure> {
     world
         .cluster_with_leader()
-        .ok_or_else(|| action_failure(ErrorKind::Unavailable, "the cluster has no leader"))
+        .ok_or_else(|| Failure::new(ErrorKind::Unavailable, "the cluster has no leader"))
 }
 
 pub(super) fn learner_id(world: &SimClusterModel, call: &Call) -> Option<EtcdId> {
@@ -45,7 +45,7 @@ fn add_learner_output(world: &SimClusterModel, id: EtcdId, changed: bool) -> Cal
         .keys()
         .map(|name| format!("{name}={}", look::peer_url(name)))
         .collect();
-    done_with_fields(
+    CallSuccess::new(
         [("id", Value::str(id.to_string())), ("initial_cluster", Value::str(pairs.join(",")))],
         changed,
     )
@@ -63,13 +63,13 @@ pub(super) fn add_learner(
     call_machine_mut(world, call)?.directory = true;
     let members = world.memberships.entry(cluster).or_default();
     if members.values().any(|entry| entry.learner) {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::TooManyLearners,
             "too many learner members in cluster",
         ));
     }
     if members.values().any(|entry| entry.name == call_member_name(call)) {
-        return Err(action_failure(ErrorKind::Conflict, "the member is already a voter"));
+        return Err(Failure::new(ErrorKind::Conflict, "the member is already a voter"));
     }
     members.insert(id, SimMembershipEntry { name: call_member_name(call), learner: true });
     Ok(add_learner_output(world, id, true))
@@ -87,12 +87,12 @@ pub(super) fn promote_learner(
 ) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
     let Some((id, found)) = find_member_by_id(world, call) else {
-        return Err(action_failure(ErrorKind::NotFound, "member not found"));
+        return Err(Failure::new(ErrorKind::NotFound, "member not found"));
     };
     let runs = is_member_running(world, id, found);
     let (was_learner, mut found) = (found.learner, found.clone());
     if was_learner && !runs {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::NotInSync,
             "can only promote a learner member which is in sync with leader",
         ));
@@ -105,7 +105,7 @@ pub(super) fn promote_learner(
 fn promote_output(world: &SimClusterModel, changed: bool) -> CallSuccess {
     let voters =
         require_cluster_with_leader(world).map_or(0, |cluster| world.voters(cluster).len());
-    done_with_fields([("voters", Value::Int(i64::try_from(voters).unwrap_or(i64::MAX)))], changed)
+    CallSuccess::new([("voters", int_value(voters))], changed)
 }
 
 pub(super) fn remove_member(
@@ -114,7 +114,7 @@ pub(super) fn remove_member(
 ) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
     let Some((id, found)) = find_member_by_id(world, call) else {
-        return Ok(done_with_fields([], false));
+        return Ok(CallSuccess::new([], false));
     };
     let is_heard = world.machines.get(&found.name).is_some_and(|machine| machine.reachable);
     if call.text("live") == Some("refuse")
@@ -122,14 +122,11 @@ pub(super) fn remove_member(
         && is_heard
         && is_member_running(world, id, found)
     {
-        return Err(action_failure(
-            ErrorKind::RefusedByGuard,
-            "the member is following the leader",
-        )
-        .before_any_change());
+        return Err(Failure::new(ErrorKind::RefusedByGuard, "the member is following the leader")
+            .before_any_change());
     }
     world.memberships.entry(cluster).or_default().remove(&id);
-    Ok(done_with_fields([], true))
+    Ok(CallSuccess::new([], true))
 }
 
 /// Checks that the cluster that now has a leader is the one to which an interrupted membership change was sent. Another
@@ -189,7 +186,7 @@ pub(super) fn probe_remove(
     }
     match find_member_by_id(world, call) {
         Some(_) => InterruptedCallStatus::not_done("the member is still listed"),
-        None => InterruptedCallStatus::Done(done_with_fields([], true)),
+        None => InterruptedCallStatus::Done(CallSuccess::new([], true)),
     }
 }
 
@@ -223,8 +220,8 @@ pub(super) fn compare_members(
         ("revision", Value::Int(held.first().map_or(0, |(_, data)| data.revision))),
         ("hashes", Value::map(hashes)),
         ("cluster_ids", Value::list(vec![Value::str(cluster.to_string())])),
-        ("ids", Value::list(ids.iter().map(|id| Value::str(id.to_string())).collect())),
+        ("ids", string_list(ids)),
         ("sentinel_read", Value::Bool(same)),
     ];
-    Ok(done_with_fields(fields, false))
+    Ok(CallSuccess::new(fields, false))
 }

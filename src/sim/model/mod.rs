@@ -58,13 +58,13 @@ const fn probed_action(name: &'static str, act: SimActionFn, probe: SimProbeFn) 
 /// All simulated actions. A test compares this list with the catalogue.
 pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("alertmanager.expire", |world, _| {
-        Ok(done_with_fields([], world.alerts.is_some()))
+        Ok(CallSuccess::new([], world.alerts.is_some()))
     }),
     rerunnable_action("alertmanager.silence", |world, _| {
-        Ok(done_with_fields([], world.alerts.is_some()))
+        Ok(CallSuccess::new([], world.alerts.is_some()))
     }),
     rerunnable_action("escalate", |_, call| Err(Failure::escalation(call))),
-    rerunnable_action("etcd.assess", |_, _| Ok(done_with_fields([], false))),
+    rerunnable_action("etcd.assess", |_, _| Ok(CallSuccess::new([], false))),
     rerunnable_action("etcd.choose_survivor", |world, call| etcd::choose_survivor(world, call)),
     rerunnable_action("etcd.claim", etcd::acquire_claim),
     rerunnable_action("etcd.compact", upkeep::compact),
@@ -76,7 +76,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.defragment", upkeep::defragment),
     rerunnable_action("etcd.diagnose", |_, _| Ok(diagnose_output())),
     rerunnable_action("etcd.disarm_alarm", upkeep::disarm_alarm),
-    rerunnable_action("etcd.discard_prepared", |_, _| Ok(done_with_fields([], false))),
+    rerunnable_action("etcd.discard_prepared", |_, _| Ok(CallSuccess::new([], false))),
     rerunnable_action("etcd.download_backup", backups::download),
     rerunnable_action("etcd.drill", backups::run_drill),
     rerunnable_action("etcd.find_corrupt", |world, _| corruption::find_corrupt_member(world)),
@@ -94,7 +94,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     probed_action("etcd.member_remove", membership::remove_member, membership::probe_remove),
     rerunnable_action("etcd.move_leader", upkeep::move_leader),
     rerunnable_action("etcd.prepare_restore", |_, _| {
-        Ok(done_with_fields([("started", Value::Bool(false))], false))
+        Ok(CallSuccess::new([("started", Value::Bool(false))], false))
     }),
     rerunnable_action("etcd.prune_backups", backups::prune),
     rerunnable_action("etcd.restore", etcd::restore_snapshot),
@@ -106,11 +106,11 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.take_backup", backups::take_backup),
     rerunnable_action("etcd.try_write", upkeep::try_write),
     rerunnable_action("etcd.unclaim", |world, call| {
-        Ok(done_with_fields([], world.release_claim(call.run)))
+        Ok(CallSuccess::new([], world.release_claim(call.run)))
     }),
     rerunnable_action("etcd.upload_backup", backups::upload),
     rerunnable_action("etcd.verify_snapshot", |world, call| {
-        call_machine_mut(world, call).map(|_| done_with_fields([], false))
+        call_machine_mut(world, call).map(|_| CallSuccess::new([], false))
     }),
     rerunnable_action("host.certificates.inspect", certificates::inspect),
     rerunnable_action("host.certificates.renew", certificates::renew),
@@ -178,22 +178,22 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.taint", nodes::taint),
     rerunnable_action("kubernetes.uncordon", nodes::uncordon),
     rerunnable_action("kubernetes.untaint", nodes::untaint),
-    rerunnable_action("notify", |_, _| Ok(done_with_fields([], false))),
+    rerunnable_action("notify", |_, _| Ok(CallSuccess::new([], false))),
     rerunnable_action("power.off", power::switch_off),
     rerunnable_action("power.on", power::switch_on),
     rerunnable_action("power.status", |world, call| power::read_status(world, call)),
     rerunnable_action("prometheus.query", |world, call| super::queries::run_query(world, call)),
-    rerunnable_action("statefulset.close", |_, _| Ok(done_with_fields([], false))),
-    rerunnable_action("statefulset.hold", |_, _| Ok(done_with_fields([], true))),
+    rerunnable_action("statefulset.close", |_, _| Ok(CallSuccess::new([], false))),
+    rerunnable_action("statefulset.hold", |_, _| Ok(CallSuccess::new([], true))),
     rerunnable_action("statefulset.look", |world, call| Ok(pods::inspect_pods(world, call))),
     rerunnable_action("statefulset.open", pods::open_volume),
     rerunnable_action("statefulset.release", |world, _| Ok(pods::set_args(world, false))),
-    rerunnable_action("statefulset.renew", |_, _| Ok(done_with_fields([], false))),
+    rerunnable_action("statefulset.renew", |_, _| Ok(CallSuccess::new([], false))),
     rerunnable_action("statefulset.reset_args", |world, _| Ok(pods::set_args(world, false))),
     rerunnable_action("statefulset.set_args", |world, _| Ok(pods::set_args(world, true))),
     rerunnable_action("statefulset.start", pods::start_pod),
     rerunnable_action("statefulset.stop", |world, call| {
-        host::stop_member(world, call).map(|it| done_with_fields([], it.changed))
+        host::stop_member(world, call).map(|it| CallSuccess::new([], it.changed))
     }),
 ];
 
@@ -257,21 +257,10 @@ pub(super) fn probe_call_effect(
 
 /// The output of `etcd.diagnose`. The model has no certificate, clock or disk faults, so it never finds a cause.
 fn diagnose_output() -> CallSuccess {
-    done_with_fields(
+    CallSuccess::new(
         [("causes", Value::list(Vec::new())), ("page", Value::str("no cause was found"))],
         false,
     )
-}
-
-fn done_with_fields<const N: usize>(
-    fields: [(&'static str, Value); N],
-    changed: bool,
-) -> CallSuccess {
-    CallSuccess { output: Value::map(fields), changed }
-}
-
-fn action_failure(kind: ErrorKind, message: &str) -> Failure {
-    Failure::new(kind, message)
 }
 
 fn before_flag(before: &Value, field: &str) -> bool {
@@ -289,11 +278,11 @@ fn call_machine_mut<'w>(
     let name = call_member_name(call);
     let machine = world.machines.get_mut(&name);
     let machine =
-        machine.ok_or_else(|| action_failure(ErrorKind::Invalid, &format!("no member {name}")))?;
+        machine.ok_or_else(|| Failure::new(ErrorKind::Invalid, &format!("no member {name}")))?;
     if machine.reachable {
         Ok(machine)
     } else {
-        Err(action_failure(ErrorKind::Unavailable, &format!("{name} is unreachable")))
+        Err(Failure::new(ErrorKind::Unavailable, &format!("{name} is unreachable")))
     }
 }
 
@@ -304,7 +293,7 @@ fn require_stopped_machine<'w>(
 ) -> Result<&'w mut SimMachine, Failure> {
     let machine = call_machine_mut(world, call)?;
     if machine.process.is_some() {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::Conflict,
             &format!("{} is still running", call_member_name(call)),
         ));

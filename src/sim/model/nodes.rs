@@ -1,6 +1,5 @@
 //! Simulated actions on Kubernetes nodes and their workloads.
 
-use super::{action_failure, done_with_fields};
 use crate::{SimulatedApiState, SimulatedNodeState, kubernetes::SimNode, world::SimClusterModel};
 use quorate_domain::{
     base::id::NodeName,
@@ -19,7 +18,7 @@ pub(super) fn require_api_server(world: &SimClusterModel) -> Result<(), Failure>
     if world.kubernetes.api == SimulatedApiState::Runs && has_store {
         return Ok(());
     }
-    Err(action_failure(ErrorKind::Unavailable, "the API server is not responding"))
+    Err(Failure::new(ErrorKind::Unavailable, "the API server is not responding"))
 }
 
 fn call_node_name(call: &Call) -> NodeName {
@@ -33,7 +32,7 @@ fn call_node_mut<'w>(
     require_api_server(world)?;
     let name = call_node_name(call);
     let node = world.kubernetes.nodes.get_mut(&name);
-    node.ok_or_else(|| action_failure(ErrorKind::NotFound, &format!("there is no node {name}")))
+    node.ok_or_else(|| Failure::new(ErrorKind::NotFound, &format!("there is no node {name}")))
 }
 
 fn uid_field(call: &Call) -> (&'static str, Value) {
@@ -43,14 +42,14 @@ fn uid_field(call: &Call) -> (&'static str, Value) {
 pub(super) fn cordon(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let (node, run) = (call_node_mut(world, call)?, call.run.to_string());
     let by = node.cordoned_by.get_or_insert_with(|| run.clone());
-    Ok(done_with_fields([uid_field(call)], *by == run))
+    Ok(CallSuccess::new([uid_field(call)], *by == run))
 }
 
 pub(super) fn uncordon(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let (node, run) = (call_node_mut(world, call)?, call.run.to_string());
     let is_ours = node.cordoned_by.take_if(|by| *by == run).is_some();
     node.is_cleared &= !is_ours;
-    Ok(done_with_fields([], is_ours))
+    Ok(CallSuccess::new([], is_ours))
 }
 
 fn taint_key_and_effect(call: &Call) -> (String, String) {
@@ -63,7 +62,7 @@ pub(super) fn taint(world: &mut SimClusterModel, call: &Call) -> Result<CallSucc
     let by = node.taints.entry(taint_key_and_effect(call)).or_insert_with(|| run.clone());
     let is_ours = *by == run;
     world.check_out_of_service_taint(&call_node_name(call));
-    Ok(done_with_fields([uid_field(call)], is_ours))
+    Ok(CallSuccess::new([uid_field(call)], is_ours))
 }
 
 /// Succeeds if the node has the out-of-service taint, which removes its pods at once. They stay gone, even without the
@@ -76,9 +75,9 @@ pub(super) fn await_pods_gone(
     let node = call_node_mut(world, call)?;
     node.is_cleared |= is_out_of_service;
     if node.is_cleared {
-        return Ok(done_with_fields([], false));
+        return Ok(CallSuccess::new([], false));
     }
-    Err(action_failure(ErrorKind::Timeout, "the node still has pods"))
+    Err(Failure::new(ErrorKind::Timeout, "the node still has pods"))
 }
 
 pub(super) fn untaint(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -87,7 +86,7 @@ pub(super) fn untaint(world: &mut SimClusterModel, call: &Call) -> Result<CallSu
     if is_ours {
         node.taints.remove(&taint_key_and_effect(call));
     }
-    Ok(done_with_fields([], is_ours))
+    Ok(CallSuccess::new([], is_ours))
 }
 
 /// Evicts the node's one pod. The pod stays stuck if the node's kubelet is dead.
@@ -96,12 +95,12 @@ pub(super) fn drain(world: &mut SimClusterModel, call: &Call) -> Result<CallSucc
     let had = std::mem::replace(&mut node.is_drained, true);
     let never_ends = node.has_stateful_pod && node.conditions.values().any(|holds| *holds);
     if never_ends && call.text("overdue") != Some("stuck") {
-        return Err(action_failure(ErrorKind::Timeout, "default/pod is still Terminating"));
+        return Err(Failure::new(ErrorKind::Timeout, "default/pod is still Terminating"));
     }
     let is_stuck = never_ends || node.state == SimulatedNodeState::Dead;
     let stuck = is_stuck.then(|| Value::str("default/pod")).into_iter().collect();
     let evicted = Value::Int(i64::from(!had));
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [uid_field(call), ("evicted", evicted), ("stuck", Value::list(stuck))],
         !had,
     ))
@@ -113,7 +112,7 @@ pub(super) fn check_drain(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     call_node_mut(world, call)?;
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [
             ("at_risk", Value::list(Vec::new())),
             ("warning", Value::str("")),
@@ -134,7 +133,7 @@ pub(super) fn rollout_restart(world: &mut SimClusterModel) -> Result<CallSuccess
     {
         node.state = SimulatedNodeState::Ready;
     }
-    Ok(done_with_fields([], true))
+    Ok(CallSuccess::new([], true))
 }
 
 /// Reports the same change for every manifest: a new image for the network plugin.
@@ -142,31 +141,31 @@ pub(super) fn diff_manifest(world: &SimClusterModel) -> Result<CallSuccess, Fail
     let diff = Value::str("DaemonSet kube-system/calico-node .image: 1 -> 2");
     let spaces = Value::map([("calico-node", Value::str("kube-system"))]);
     require_api_server(world)
-        .map(|()| done_with_fields([("diff", diff), ("namespaces", spaces)], false))
+        .map(|()| CallSuccess::new([("diff", diff), ("namespaces", spaces)], false))
 }
 
 pub(super) fn apply_manifest(
     world: &mut SimClusterModel,
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
-    rollout_restart(world).map(|_| done_with_fields([("at", Value::Time(call.started_at.0))], true))
+    rollout_restart(world).map(|_| CallSuccess::new([("at", Value::Time(call.started_at.0))], true))
 }
 
 /// The model has no machine health checks to pause.
 pub(super) fn pause_health_checks(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
     require_api_server(world).map(|()| {
-        done_with_fields([("paused", Value::list(Vec::new())), ("any", Value::Bool(false))], false)
+        CallSuccess::new([("paused", Value::list(Vec::new())), ("any", Value::Bool(false))], false)
     })
 }
 
 /// Nothing in the model is deployed from Git, so there is nothing to pause.
 pub(super) fn pause_gitops(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
     require_api_server(world)
-        .map(|()| done_with_fields([("paused", Value::list(Vec::new()))], false))
+        .map(|()| CallSuccess::new([("paused", Value::list(Vec::new()))], false))
 }
 
 pub(super) fn resume_noop(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
-    require_api_server(world).map(|()| done_with_fields([], false))
+    require_api_server(world).map(|()| CallSuccess::new([], false))
 }
 
 pub(super) fn inspect_network(
@@ -177,7 +176,7 @@ pub(super) fn inspect_network(
     let names = ["calico-node", "kube-proxy"];
     let spaces = Value::map(names.map(|name| (name, Value::str("kube-system"))));
     let names = Value::list(names.map(Value::str).into());
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [("names", names), ("namespaces", spaces), ("at", Value::Time(call.started_at.0))],
         false,
     ))
@@ -189,12 +188,9 @@ pub(super) fn check_remediation_controllers(
 ) -> Result<CallSuccess, Failure> {
     let run = call.run.to_string();
     if call_node_mut(world, call)?.paused_by.as_ref().is_some_and(|by| *by != run) {
-        return Err(action_failure(
-            ErrorKind::Conflict,
-            "another controller is repairing the node",
-        ));
+        return Err(Failure::new(ErrorKind::Conflict, "another controller is repairing the node"));
     }
-    Ok(done_with_fields([("has_machine", Value::Bool(true))], false))
+    Ok(CallSuccess::new([("has_machine", Value::Bool(true))], false))
 }
 
 pub(super) fn pause_remediation_controllers(
@@ -204,14 +200,11 @@ pub(super) fn pause_remediation_controllers(
     let run = call.run.to_string();
     let by = call_node_mut(world, call)?.paused_by.get_or_insert_with(|| run.clone());
     if *by != run {
-        return Err(action_failure(
-            ErrorKind::Conflict,
-            "another controller is repairing the node",
-        ));
+        return Err(Failure::new(ErrorKind::Conflict, "another controller is repairing the node"));
     }
     world.kubernetes.shared_pause.insert(call.run);
     let paused = Value::list(vec![Value::str("medik8s"), Value::str("cluster-api")]);
-    Ok(done_with_fields([("paused", paused), ("until", Value::Time(call.started_at.0))], true))
+    Ok(CallSuccess::new([("paused", paused), ("until", Value::Time(call.started_at.0))], true))
 }
 
 pub(super) fn resume_remediation_controllers(
@@ -222,7 +215,7 @@ pub(super) fn resume_remediation_controllers(
     require_api_server(world)?;
     world.kubernetes.shared_pause.remove(&call.run);
     let node = world.kubernetes.nodes.get_mut(&call_node_name(call));
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [],
         node.is_some_and(|node| node.paused_by.take_if(|by| *by == run).is_some()),
     ))
@@ -230,7 +223,7 @@ pub(super) fn resume_remediation_controllers(
 
 fn delete_output(call: &Call) -> CallSuccess {
     let path = Value::str(format!("/api/v1/nodes/{}", call_node_name(call)));
-    done_with_fields([uid_field(call), ("path", path)], true)
+    CallSuccess::new([uid_field(call), ("path", path)], true)
 }
 
 pub(super) fn delete_node(
@@ -266,7 +259,7 @@ pub(super) fn read_node(world: &SimClusterModel, call: &Call) -> Result<CallSucc
         ("keeps_services", Value::Bool(false)),
         ("made_at", Value::Time(call.started_at.0)),
     ];
-    Ok(done_with_fields(fields, false))
+    Ok(CallSuccess::new(fields, false))
 }
 
 pub(super) fn forget_node(
@@ -274,7 +267,7 @@ pub(super) fn forget_node(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     require_api_server(world)?;
-    Ok(done_with_fields(
+    Ok(CallSuccess::new(
         [],
         world.kubernetes.nodes.remove(call.text("name").unwrap_or_default()).is_some(),
     ))

@@ -1,6 +1,6 @@
 //! A simulated `StatefulSet`, whose pods are the model's machines. All pods share the arguments in its template.
 
-use super::{action_failure, call_machine_mut, call_member_name, done_with_fields, host};
+use super::{call_machine_mut, call_member_name, host};
 use crate::world::SimClusterModel;
 use quorate_domain::{
     base::id::MemberName,
@@ -25,7 +25,7 @@ pub(super) fn inspect_pods(world: &SimClusterModel, call: &Call) -> CallSuccess 
     let lacks =
         world.cluster_with_leader().is_some_and(|id| world.voters(id).len() < world.order.len());
     let held = ("held", Value::Bool(lacks));
-    done_with_fields([namespace, own, held, ("inward", inward), ("outward", turns(names))], false)
+    CallSuccess::new([namespace, own, held, ("inward", inward), ("outward", turns(names))], false)
 }
 
 pub(super) fn open_volume(
@@ -33,21 +33,21 @@ pub(super) fn open_volume(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     let there = call_machine_mut(world, call)?.directory;
-    Ok(done_with_fields([("there", Value::Bool(there))], there))
+    Ok(CallSuccess::new([("there", Value::Bool(there))], there))
 }
 
 pub(super) fn set_args(world: &mut SimClusterModel, joins: bool) -> CallSuccess {
     let args = joins.then(|| [("initial-cluster-state".to_owned(), "existing".to_owned())].into());
     let changed = world.machines.values().any(|machine| machine.args != args);
     world.machines.values_mut().for_each(|machine| machine.args.clone_from(&args));
-    done_with_fields([], changed)
+    CallSuccess::new([], changed)
 }
 
 pub(super) fn start_pod(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     if let Some(other) = call.text("beside")
         && world.machines.get(other).is_none_or(|other| other.process.is_none())
     {
-        return Err(action_failure(
+        return Err(Failure::new(
             ErrorKind::Timeout,
             &format!(
                 "{} cannot start because its peer {other} is not running",
@@ -58,8 +58,8 @@ pub(super) fn start_pod(world: &mut SimClusterModel, call: &Call) -> Result<Call
     if call.text("beside").or(call.text("state")).is_some() {
         let own = call_machine_mut(world, call)?;
         if own.data.is_none() && own.args.is_none() {
-            return Ok(done_with_fields([], true)); // The pod is in a crash loop.
+            return Ok(CallSuccess::new([], true)); // The pod is in a crash loop.
         }
     }
-    host::start_member(world, call).map(|started| done_with_fields([], started.changed))
+    host::start_member(world, call).map(|started| CallSuccess::new([], started.changed))
 }

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use uuid::Uuid;
 
-use super::{action_failure, done_with_fields};
 use crate::{SimulatedMachineState, hardware, services::node_on_host, world::SimClusterModel};
 use quorate_domain::{
     base::id::NodeName,
@@ -33,7 +32,7 @@ fn answering_machine(world: &SimClusterModel, call: &Call) -> Result<NodeName, F
     if world.is_machine_answering(&machine) {
         return Ok(machine);
     }
-    Err(action_failure(ErrorKind::Unavailable, &format!("{} is unreachable", call_host(call))))
+    Err(Failure::new(ErrorKind::Unavailable, &format!("{} is unreachable", call_host(call))))
 }
 
 fn current_boot_id(world: &SimClusterModel, machine: &NodeName) -> Value {
@@ -64,13 +63,13 @@ pub(super) fn read_status(world: &SimClusterModel, call: &Call) -> Result<CallSu
     let fields =
         [("host", Value::str(call_host(call))), ("state", Value::str(status.state.label()))];
     let uuid = status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string())));
-    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(uuid)), changed: false })
+    Ok(CallSuccess::new(fields.into_iter().chain(uuid), false))
 }
 
 pub(super) fn switch_off(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let (machine, status) = read_controller(world, call)?;
     world.set_machine_state(&machine, SimulatedMachineState::Off);
-    Ok(done_with_fields([time_field(call)], status.state != PowerState::Off))
+    Ok(CallSuccess::new([time_field(call)], status.state != PowerState::Off))
 }
 
 pub(super) fn switch_on(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -80,7 +79,7 @@ pub(super) fn switch_on(world: &mut SimClusterModel, call: &Call) -> Result<Call
         world.boot_machine(&machine, call.started_at);
         world.check_out_of_service_taint(&machine);
     }
-    Ok(done_with_fields([time_field(call)], was_off))
+    Ok(CallSuccess::new([time_field(call)], was_off))
 }
 
 pub(super) fn read_protection(world: &SimClusterModel, call: &Call) -> CallSuccess {
@@ -88,7 +87,7 @@ pub(super) fn read_protection(world: &SimClusterModel, call: &Call) -> CallSucce
     let reason = state.and_then(|state| state.protection.as_deref());
     let reason = reason.map(|reason| ("reason", Value::str(reason)));
     let own = [("own_boot_id", Value::str(Uuid::nil().to_string()))];
-    CallSuccess { output: Value::map(own.into_iter().chain(reason)), changed: false }
+    CallSuccess::new(own.into_iter().chain(reason), false)
 }
 
 /// Reboots a machine, unless it has booted since the first attempt.
@@ -98,11 +97,11 @@ pub(super) fn reboot(world: &mut SimClusterModel, call: &Call) -> Result<CallSuc
     if is_due {
         world.boot_machine(&machine, call.started_at);
     }
-    Ok(done_with_fields([time_field(call), (BOOT_ID, current_boot_id(world, &machine))], is_due))
+    Ok(CallSuccess::new([time_field(call), (BOOT_ID, current_boot_id(world, &machine))], is_due))
 }
 
 pub(super) fn read_logs(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     answering_machine(world, call)?;
     let logs = ["kernel", "kubelet"].map(|log| (log, Value::str(format!("the {log} log"))));
-    Ok(done_with_fields(logs, false))
+    Ok(CallSuccess::new(logs, false))
 }

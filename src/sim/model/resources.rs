@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{action_failure, done_with_fields, nodes::require_api_server};
+use super::nodes::require_api_server;
 use crate::{
     objects::{ListMerge, SimObject, merge},
     replies::{declares_change, describe_command},
@@ -28,7 +28,7 @@ const DEFAULT_REPLICAS: i64 = 1;
 pub(super) fn get(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     require_api_server(world)?;
     let object = Value::from_json(&world.objects.read(call)?.fields).unwrap_or(Value::Null);
-    Ok(done_with_fields([("object", object)], false))
+    Ok(CallSuccess::new([("object", object)], false))
 }
 
 pub(super) fn list(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -133,7 +133,7 @@ fn plan_change(
     let mut new = old.clone();
     let (previous, change) = if let Some(wanted) = call.int("replicas") {
         if wanted < 0 {
-            return Err(action_failure(ErrorKind::Invalid, "`replicas` must not be negative"));
+            return Err(Failure::new(ErrorKind::Invalid, "`replicas` must not be negative"));
         }
         merge(&mut new, &json!({"spec": {"replicas": wanted}}), ListMerge::Replace);
         let replicas = old["spec"]["replicas"].as_i64();
@@ -154,7 +154,7 @@ fn plan_change(
             ObjectChange::between(kind, &old, &new),
         )
     };
-    let done = done_with_fields([("previous", previous)], !change.fields.is_empty());
+    let done = CallSuccess::new([("previous", previous)], !change.fields.is_empty());
     Ok((new, change, done))
 }
 
@@ -174,21 +174,21 @@ fn requested_patch(call: &Call) -> Result<(Json, ListMerge), Failure> {
     let Some(Json::Object(mut fields)) = patch else {
         let message =
             "give either `patch`, or the output `previous` of an earlier patch as `restore`";
-        return Err(action_failure(ErrorKind::Invalid, message));
+        return Err(Failure::new(ErrorKind::Invalid, message));
     };
     fields.remove("status");
     Ok((Json::Object(fields), lists))
 }
 
 pub(super) fn evict(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
-    require_api_server(world).map(|()| done_with_fields([], true))
+    require_api_server(world).map(|()| CallSuccess::new([], true))
 }
 
 pub(super) fn read_log(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     require_api_server(world)?;
     let pod = ["namespace", "name"].map(|name| call.text(name).unwrap_or_default()).join("/");
     let reply = world.next_reply(ReplySource::Log, &pod).unwrap_or_default();
-    Ok(done_with_fields([("log", Value::str(reply.text.trim_end()))], false))
+    Ok(CallSuccess::new([("log", Value::str(reply.text.trim_end()))], false))
 }
 
 pub(super) fn run_job(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -201,5 +201,5 @@ pub(super) fn run_job(world: &mut SimClusterModel, call: &Call) -> Result<CallSu
         return Err(Failure { output: log.to_owned(), ..Failure::new(ErrorKind::Tool, message) });
     }
     let output = [("name", Value::str("quorate-job")), ("log", Value::str(log))];
-    Ok(done_with_fields(output, declares_change(call)))
+    Ok(CallSuccess::new(output, declares_change(call)))
 }

@@ -1,6 +1,5 @@
 //! Simulated actions on host services other than etcd: the kubelet, container runtime and API server.
 
-use super::{action_failure, done_with_fields};
 use crate::{
     ControlPlaneState, SimulatedMachineState, SimulatedNodeState,
     kubernetes::SimNode,
@@ -41,7 +40,7 @@ pub(super) fn restart_service(
 ) -> Result<CallSuccess, Failure> {
     let (host, service) = call_host_and_service(call);
     if world.machine_state(&node_on_host(&host)) != SimulatedMachineState::Up {
-        return Err(action_failure(ErrorKind::Unavailable, "the host is not responding"));
+        return Err(Failure::new(ErrorKind::Unavailable, "the host is not responding"));
     }
     if service == API_SERVER {
         let plane = api_server_mut(world, &host)?;
@@ -65,11 +64,11 @@ pub(super) fn halt_service(world: &mut SimClusterModel, call: &Call) -> CallSucc
         node.ended_unready |= node.state == SimulatedNodeState::NotReady;
         std::mem::replace(&mut node.state, SimulatedNodeState::Dead)
     });
-    done_with_fields([], was.is_some_and(|was| was != SimulatedNodeState::Dead))
+    CallSuccess::new([], was.is_some_and(|was| was != SimulatedNodeState::Dead))
 }
 
 fn restart_output(call: &Call) -> CallSuccess {
-    done_with_fields([("pid", Value::Int(7)), ("at", Value::Time(call.started_at.0))], true)
+    CallSuccess::new([("pid", Value::Int(7)), ("at", Value::Time(call.started_at.0))], true)
 }
 
 pub(super) fn probe_restart(
@@ -89,7 +88,7 @@ fn api_server_mut<'w>(
     host: &str,
 ) -> Result<&'w mut SimApiServer, Failure> {
     let plane = world.kubernetes.services.planes.get_mut(&HostName::from(host));
-    plane.ok_or_else(|| action_failure(ErrorKind::NotFound, "there is no API server"))
+    plane.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no API server"))
 }
 
 fn start_api_server(plane: &mut SimApiServer) {
@@ -104,9 +103,9 @@ pub(super) fn await_ready(
 ) -> Result<CallSuccess, Failure> {
     let (host, service) = call_host_and_service(call);
     if service == API_SERVER && !api_server_mut(world, &host)?.is_running() {
-        return Err(action_failure(ErrorKind::Timeout, "the API server did not become ready"));
+        return Err(Failure::new(ErrorKind::Timeout, "the API server did not become ready"));
     }
-    Ok(done_with_fields([], false))
+    Ok(CallSuccess::new([], false))
 }
 
 pub(super) fn move_manifest(
@@ -120,7 +119,7 @@ pub(super) fn move_manifest(
     if changed && !out {
         start_api_server(plane);
     }
-    Ok(done_with_fields([], changed))
+    Ok(CallSuccess::new([], changed))
 }
 
 pub(super) fn probe_manifest_move(
@@ -137,7 +136,7 @@ pub(super) fn probe_manifest_move(
         return InterruptedCallStatus::not_done("the manifest has not been moved");
     }
     let was_in_use = was.get("in_use").and_then(Value::as_bool) == Some(true);
-    InterruptedCallStatus::Done(done_with_fields([], was_in_use == out))
+    InterruptedCallStatus::Done(CallSuccess::new([], was_in_use == out))
 }
 
 pub(super) fn diagnose_service(
@@ -148,7 +147,7 @@ pub(super) fn diagnose_service(
     let found = if service == API_SERVER {
         let plane = world.kubernetes.services.planes.get(host.as_str());
         let plane = plane
-            .ok_or_else(|| action_failure(ErrorKind::Unavailable, "the host is not responding"))?;
+            .ok_or_else(|| Failure::new(ErrorKind::Unavailable, "the host is not responding"))?;
         match plane.state {
             ControlPlaneState::Up => ServiceFailureCause::None,
             ControlPlaneState::Stopped => ServiceFailureCause::Stopped,
@@ -167,5 +166,5 @@ pub(super) fn diagnose_service(
         ("running", Value::Bool(found == ServiceFailureCause::None)),
         ("pod", Value::Bool(service == API_SERVER)),
     ];
-    Ok(done_with_fields(fields, false))
+    Ok(CallSuccess::new(fields, false))
 }

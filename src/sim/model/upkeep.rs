@@ -1,20 +1,14 @@
 //! Simulated maintenance actions: compaction, defragmentation, alarms, leader transfer and test writes.
 
-use super::{action_failure, call_machine_mut, call_member_name, done_with_fields};
+use super::{call_machine_mut, call_member_name, membership::require_cluster_with_leader};
 use crate::{QuotaFullCause, storage::DB_QUOTA_BYTES, world::SimClusterModel};
 use quorate_domain::{
-    base::id::{EtcdId, MemberName},
+    base::id::MemberName,
     rules::{
         action::{Call, CallSuccess, ErrorKind, Failure},
         expr::Value,
     },
 };
-
-fn require_cluster_with_leader(world: &SimClusterModel) -> Result<EtcdId, Failure> {
-    world
-        .cluster_with_leader()
-        .ok_or_else(|| action_failure(ErrorKind::Unavailable, "the cluster has no leader"))
-}
 
 /// Enforces the argument `wait_for: voters`.
 fn require_voters_in_sync(world: &SimClusterModel, call: &Call) -> Result<(), Failure> {
@@ -23,7 +17,7 @@ fn require_voters_in_sync(world: &SimClusterModel, call: &Call) -> Result<(), Fa
     if is_whole || call.text("wait_for") != Some("voters") {
         return Ok(());
     }
-    Err(action_failure(ErrorKind::NotInSync, "a voter is down or behind the leader"))
+    Err(Failure::new(ErrorKind::NotInSync, "a voter is down or behind the leader"))
 }
 
 /// Changes the reason why the serving cluster's database is full from `from` to `to`. Returns false, and changes
@@ -44,7 +38,7 @@ pub(super) fn compact(world: &mut SimClusterModel, _call: &Call) -> Result<CallS
         world.storage.nearly_full = QuotaFullCause::Pages;
         changed = true;
     }
-    Ok(done_with_fields([("revision", Value::Int(1))], changed))
+    Ok(CallSuccess::new([("revision", Value::Int(1))], changed))
 }
 
 pub(super) fn defragment(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
@@ -58,7 +52,7 @@ pub(super) fn defragment(world: &mut SimClusterModel, call: &Call) -> Result<Cal
     }
     let after = world.database_sizes(cluster, member.as_str()).file;
     let fields = [("bytes", Value::Int(after)), ("freed", Value::Int((before - after).max(0)))];
-    Ok(done_with_fields(fields, changed))
+    Ok(CallSuccess::new(fields, changed))
 }
 
 pub(super) fn disarm_alarm(
@@ -67,10 +61,10 @@ pub(super) fn disarm_alarm(
 ) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
     if call.text("alarm") == Some("CORRUPT") {
-        return Ok(done_with_fields([], world.corrupt_alarms.remove(&cluster)));
+        return Ok(CallSuccess::new([], world.corrupt_alarms.remove(&cluster)));
     }
     let room = world.rooms.get_mut(&cluster).filter(|room| room.alarm);
-    Ok(done_with_fields([], room.map(|room| room.alarm = false).is_some()))
+    Ok(CallSuccess::new([], room.map(|room| room.alarm = false).is_some()))
 }
 
 pub(super) fn move_leader(
@@ -89,7 +83,7 @@ pub(super) fn move_leader(
     }
     let now = leads(world);
     let name = now.as_ref().map_or("", |name| name.as_str());
-    Ok(done_with_fields([("leader", Value::str(name))], now != before))
+    Ok(CallSuccess::new([("leader", Value::str(name))], now != before))
 }
 
 pub(super) fn read_space_usage(
@@ -105,7 +99,7 @@ pub(super) fn read_space_usage(
         ("used", Value::Int(sizes.used)),
         ("quota", Value::Int(DB_QUOTA_BYTES)),
     ];
-    Ok(done_with_fields(fields, false))
+    Ok(CallSuccess::new(fields, false))
 }
 
 pub(super) fn read_key_usage(
@@ -117,15 +111,15 @@ pub(super) fn read_key_usage(
     let live = world.database_sizes(cluster, call_member_name(call).as_str()).live;
     let largest =
         format!("/registry/events/ ({})", quorate_domain::base::text::bytes(live.unsigned_abs()));
-    Ok(done_with_fields([("bytes", Value::Int(live)), ("largest", Value::str(largest))], false))
+    Ok(CallSuccess::new([("bytes", Value::Int(live)), ("largest", Value::str(largest))], false))
 }
 
 pub(super) fn try_write(world: &mut SimClusterModel, _call: &Call) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
     if world.try_accept_write(cluster) {
-        Ok(done_with_fields([], false))
+        Ok(CallSuccess::new([], false))
     } else {
-        Err(action_failure(
+        Err(Failure::new(
             ErrorKind::DiskFull,
             "etcd rejects all writes: the database is above its quota",
         ))

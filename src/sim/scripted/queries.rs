@@ -54,6 +54,6 @@ pub(crate) fn run_query(world: &SimClusterModel, call: &Call) -> Result<CallSucc
         let labels = Value::map(labels.into_iter().map(|(name, value)| (name, Value::str(value))));
         Value::map([("value", Value::Double(value)), ("labels", labels)])
     });
-    let output = Value::map(only.into_iter().chain([("series", Value::list(series.collect()))]));
-    Ok(CallSuccess { output, changed: false })
+    let fields = only.into_iter().chain([("series", Value::list(series.collect()))]);
+    Ok(CallSuccess::new(fields, false))
 }

@@ -98,8 +98,7 @@ pub(crate) fn send_request(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     let Some(reply) = world.next_reply(ReplySource::Http, &describe_request(call)) else {
-        let output = Value::map([("code", Value::Int(200)), ("body", Value::str(""))]);
-        return Ok(CallSuccess { output, changed: true });
+        return Ok(CallSuccess::new([("code", Value::Int(200)), ("body", Value::str(""))], true));
     };
     let code = reply.code.unwrap_or(200);
     interpret_response(call, code, reply.text.as_bytes(), declares_change(call))
@@ -112,8 +111,10 @@ pub(crate) fn run_command(
 ) -> Result<CallSuccess, Failure> {
     let Some(reply) = world.next_reply(ReplySource::Command, &describe_command(call, "host"))
     else {
-        let output = Value::map([("stdout", Value::str("")), ("stderr", Value::str(""))]);
-        return Ok(CallSuccess { output, changed: true });
+        return Ok(CallSuccess::new(
+            [("stdout", Value::str("")), ("stderr", Value::str(""))],
+            true,
+        ));
     };
     let code = i64::from(reply.code.unwrap_or(0));
     interpret_exit(call, Some(code), [&reply.text, &reply.stderr], declares_change(call))

@@ -281,8 +281,7 @@ pub fn interpret_response(
         let message = format!("{what}: unexpected HTTP status {code}");
         return Err(Failure { output: body, ..Failure::new(error_kind_for_status(code), message) });
     }
-    let output = Value::map([("code", Value::Int(code.into())), ("body", Value::str(body))]);
-    Ok(CallSuccess { output, changed })
+    Ok(CallSuccess::new([("code", Value::Int(code.into())), ("body", Value::str(body))], changed))
 }
 
 /// Maps an HTTP status to the error kind that `retry.on` matches.

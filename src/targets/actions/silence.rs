@@ -57,9 +57,8 @@ pub(super) fn create_silence_action() -> Action {
 }
 
 async fn create_silence(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let told = |field, text: String, changed| {
-        Ok(CallSuccess { output: Value::map([(field, Value::str(text))]), changed })
-    };
+    let told =
+        |field, text: String, changed| Ok(CallSuccess::new([(field, Value::str(text))], changed));
     let Some(manager) = &on.cluster.alertmanager else {
         return told("why_not", "the cluster has no Alertmanager configured".into(), false);
     };

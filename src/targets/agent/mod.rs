@@ -4,13 +4,7 @@
 //! accepts a fixed list of request types, not shell commands. It is not a daemon: when the connection closes or stays
 //! silent, it stops its work and exits.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    panic::AssertUnwindSafe,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use tokio::{
@@ -23,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     HostAllowlists,
+    clock::now,
     dispatch::{
         agent_requests::{handle_request, supported_features},
         progress,
@@ -37,10 +32,7 @@ use crate::{
         machine_id,
     },
 };
-use quorate_domain::{
-    base::time::Time,
-    rules::action::{ErrorKind, Failure},
-};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How long to wait for cancelled work after the connection ends. Work that runs longer keeps its file locks, so the
 /// next agent cannot overlap with it.
@@ -69,13 +61,12 @@ pub async fn serve(
 }
 
 fn hello_message() -> Hello {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Hello {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         machine: machine_id(),
         boot: boot_id(),
         addresses: addresses(),
-        now: Time(0).after(now),
+        now: now(),
         protocol: frame::PROTOCOL_VERSION,
         features: supported_features(),
     }

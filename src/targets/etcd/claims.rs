@@ -3,16 +3,13 @@
 //! Every server that repairs a cluster uses the same data directories, whatever its store. The claims therefore let
 //! independent quorate servers agree on which run is active.
 
-use std::{
-    fs,
-    sync::atomic::Ordering,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fs, sync::atomic::Ordering, time::Duration};
 
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    clock::now,
     dispatch::deadline,
     host::{
         questions::find_member,
@@ -26,10 +23,7 @@ use crate::{
     kubernetes::statefulset::lease,
 };
 use quorate_domain::{
-    base::{
-        id::{HostName, MemberName, RunId},
-        time::Time,
-    },
+    base::id::{HostName, MemberName, RunId},
     etcd::recovery::claim::Claim,
     inventory::{Cluster, Member},
     rules::{
@@ -37,11 +31,6 @@ use quorate_domain::{
         expr::Value,
     },
 };
-
-fn now() -> Time {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Time(0).after(since)
-}
 
 /// A new claim for a run of this process.
 fn new_claim(run: RunId) -> Claim {

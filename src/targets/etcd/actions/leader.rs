@@ -36,7 +36,7 @@ async fn move_leader(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         successor = endpoint.transfer_leadership(on.cluster, is_eligible).await?;
     }
     let leader = Value::str(successor.unwrap_or(&endpoint.name));
-    Ok(CallSuccess { output: Value::map([("leader", leader)]), changed: successor.is_some() })
+    Ok(CallSuccess::new([("leader", leader)], successor.is_some()))
 }
 
 fn commands(on: ActionContext<'_>) -> Vec<String> {

@@ -312,7 +312,7 @@ fn was_learner(before: &Value) -> bool {
 /// The result of promoting `id`. `members` may predate the promotion, so `id` counts as a voter whatever it says.
 fn promote_output(id: EtcdId, members: &[ListedMember], changed: bool) -> CallSuccess {
     let voters = members.iter().map(|one| i64::from(!one.learner || one.id == id)).sum();
-    CallSuccess { output: Value::map([("voters", Value::Int(voters))]), changed }
+    CallSuccess::new([("voters", Value::Int(voters))], changed)
 }
 
 fn probe_remove(id: EtcdId, before: &Value, list: &ClusterMemberList) -> InterruptedCallStatus {
@@ -350,7 +350,7 @@ fn add_learner_output(
     }
     let fields =
         [("id", Value::str(id.to_string())), ("initial_cluster", Value::str(pairs.join(",")))];
-    CallSuccess { output: Value::map(fields), changed }
+    CallSuccess::new(fields, changed)
 }
 
 async fn add_learner(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

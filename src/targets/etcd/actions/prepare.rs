@@ -70,7 +70,7 @@ pub(super) fn prepare_restore_action() -> Action {
 
 async fn prepare_restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let started = start_background_restore(on).await?;
-    Ok(CallSuccess { output: Value::map([("started", Value::Bool(started))]), changed: started })
+    Ok(CallSuccess::new([("started", Value::Bool(started))], started))
 }
 
 pub(super) fn discard_prepared_restore_action() -> Action {
@@ -88,7 +88,7 @@ pub(super) fn discard_prepared_restore_action() -> Action {
 
 async fn discard(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let changed = discard_prepared_restore(&on.data_paths()?).await?;
-    Ok(CallSuccess { output: Value::map::<&str>([]), changed })
+    Ok(CallSuccess::new([], changed))
 }
 
 /// Starts the background restore, unless disk space is short.

@@ -279,5 +279,5 @@ async fn restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         ("cluster_id", Value::str(cluster_id.to_string())),
         ("revision", Value::Int(revision)),
     ];
-    Ok(CallSuccess { output: Value::map(fields), changed: true })
+    Ok(CallSuccess::new(fields, true))
 }

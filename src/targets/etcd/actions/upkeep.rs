@@ -66,14 +66,11 @@ async fn compact(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let keep = on.call.int("keep").unwrap_or(0).max(0);
     let revision = voice.api.linearizable_read().await.map_err(failed)?.saturating_sub(keep);
     if revision < 1 {
-        return Ok(CallSuccess {
-            output: Value::map([("revision", Value::Int(0))]),
-            changed: false,
-        });
+        return Ok(CallSuccess::new([("revision", Value::Int(0))], false));
     }
     let changed = compact_at(&mut voice.api, revision).await.map_err(failed)?;
     wait_for_compaction(&mut voice.api, revision).await.map_err(failed)?;
-    Ok(CallSuccess { output: Value::map([("revision", Value::Int(revision))]), changed })
+    Ok(CallSuccess::new([("revision", Value::Int(revision))], changed))
 }
 
 /// Compacts the history up to `revision`. Returns false if it was already compacted.
@@ -146,8 +143,7 @@ async fn defragment(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     }
     let after = api.status().await.map_err(failed)?.db_size;
     let freed = Value::Int((before.db_size - after).max(0));
-    let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
-    Ok(CallSuccess { output, changed: after < before.db_size })
+    Ok(CallSuccess::new([("bytes", Value::Int(after)), ("freed", freed)], after < before.db_size))
 }
 
 fn defragment_commands(on: ActionContext<'_>) -> Vec<String> {

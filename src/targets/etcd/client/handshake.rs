@@ -11,7 +11,10 @@ use std::{
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::net::{certificate::Validity, dns, http::host, tls_files::TlsFiles};
+use crate::{
+    clock::now,
+    net::{certificate::Validity, dns, http::host, tls_files::TlsFiles},
+};
 use quorate_domain::{base::time::Time, inventory::Tls};
 
 #[derive(Clone, Debug)]
@@ -30,7 +33,7 @@ impl Handshake {
             expiries.push(Validity::of_der(der)?.until);
         }
         // A CA bundle may hold certificates that had already expired, and that this handshake did not need.
-        let now = Time(jiff::Timestamp::now().as_millisecond());
+        let now = now();
         expiries.extend(files.expiries.iter().copied().filter(|until| *until > now));
         let valid_until = expiries.into_iter().min()?;
         Some(Self { files, address: tcp.peer_addr().ok()?.ip(), valid_until })

@@ -6,7 +6,7 @@ pub(crate) mod monitoring;
 use std::{
     collections::BTreeMap,
     path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime},
 };
 
 use futures::future::{join, join_all, join4};
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     Toolset,
+    clock::now,
     host::{
         kubeadm_pki,
         process::{member_flags, netns},
@@ -133,10 +134,6 @@ async fn copy_isolation_note() -> String {
             why.message
         ),
     }
-}
-
-fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Removes what an earlier run left on a healthy member, and describes it. A member with a run's claim file is skipped:

@@ -19,7 +19,7 @@ use quorate_domain::{
         time::Time,
     },
     rules::{
-        action::{ErrorKind, Failure},
+        action::{ErrorKind, Failure, string_list},
         expr::Value,
     },
 };
@@ -510,7 +510,7 @@ pub fn choose_survivor_output(
         ("peers", Value::map(peers)),
         ("candidates", Value::list(read.chain(unread).collect())),
         ("checked", Value::Bool(found.checked)),
-        ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
+        ("notes", string_list(notes)),
     ];
     let mut fields = Vec::from(fields);
     if let Some(BackupComparison::Newer { place, revision, advice }) = found.backups {

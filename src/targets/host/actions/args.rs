@@ -147,11 +147,7 @@ fn read_overrides_file(path: &Path) -> Result<Option<BTreeMap<String, String>>, 
 
 fn read_optional_file(path: &Path) -> Result<Option<String>, Failure> {
     files::ensure_no_symlink(path)?;
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(files::io_failure("reading", path, &error)),
-    }
+    files::read_optional_file(path)
 }
 
 fn set_args(call: &Call, places: &MemberRunPaths, before: &Value) -> Result<CallSuccess, Failure> {
@@ -173,7 +169,7 @@ fn set_args(call: &Call, places: &MemberRunPaths, before: &Value) -> Result<Call
     let residue = Value::list(vec![Value::str(path.to_string_lossy())]);
     // Report a change even if another run left the same overrides. The cleanup entry that resets them runs only if this
     // step reports a change.
-    Ok(CallSuccess { output: Value::map([("residue", residue)]), changed: true })
+    Ok(CallSuccess::new([("residue", residue)], true))
 }
 
 /// Saves overrides that an operator set before this run, and fails if they include `--force-new-cluster`. Uses

@@ -21,7 +21,7 @@ use quorate_domain::{
     inventory::platform::PlatformCapability,
     inventory::{Cluster, HostService},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, string_list},
         expr::{Type, Value},
     },
 };
@@ -75,13 +75,13 @@ async fn inspect(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         first.path.display(),
         text::list(&services)
     );
-    let output = Value::map([
+    let fields = [
         ("expires", Value::Time(first.until.0)),
         ("summary", Value::str(summary)),
-        ("services", Value::list(services.into_iter().map(Value::str).collect())),
+        ("services", string_list(services)),
         ("kubelet", Value::Bool(has_kubelet)),
-    ]);
-    Ok(CallSuccess { output, changed: false })
+    ];
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// The inventory names of the control plane pods on this host. Fails if one is not in the inventory, because it would
@@ -139,8 +139,7 @@ async fn renew_certificates(on: ActionContext<'_>) -> Result<CallSuccess, Failur
         kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
     };
     let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
-    let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
-    Ok(CallSuccess { output, changed: true })
+    Ok(CallSuccess::new([("old_files", Value::str(kept.display().to_string()))], true))
 }
 
 fn renew_certificates_commands(on: ActionContext<'_>) -> Vec<String> {

@@ -163,12 +163,12 @@ async fn probe_move_data_out_effect(
 }
 
 fn nothing_moved() -> CallSuccess {
-    let output = Value::map([
+    let fields = [
         ("path", Value::str("")),
         ("moved", Value::list(Vec::new())),
         ("had_data", Value::Bool(false)),
-    ]);
-    CallSuccess { output, changed: false }
+    ];
+    CallSuccess::new(fields, false)
 }
 
 pub(super) fn move_data_in_action() -> Action {
@@ -459,11 +459,11 @@ fn copy_data(
     let parts: Vec<_> =
         std::iter::once((data, "data")).chain(wal.map(|dir| (dir, "wal"))).collect();
     let (copied, changed) = copy(&parts, &target, stop)?;
-    let output = Value::map([
+    let fields = [
         ("path", Value::str(target.to_string_lossy())),
         ("files", Value::Int(copied.files)),
         ("bytes", Value::Int(copied.bytes)),
         ("sha256", Value::str(copied.sha256)),
-    ]);
-    Ok(CallSuccess { output, changed })
+    ];
+    Ok(CallSuccess::new(fields, changed))
 }

@@ -55,11 +55,11 @@ async fn diagnose(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (found, why) = trouble::diagnose_service(name, &seen)
         .unwrap_or((ServiceFailureCause::None, String::new()));
     let service = seen.services.get(name);
-    let output = Value::map([
+    let fields = [
         ("trouble", Value::str(found.label())),
         ("why", Value::str(why)),
         ("running", Value::Bool(service.is_some_and(|seen| seen.process.is_some()))),
         ("pod", Value::Bool(service.is_some_and(|seen| seen.is_pod))),
-    ]);
-    Ok(CallSuccess { output, changed: false })
+    ];
+    Ok(CallSuccess::new(fields, false))
 }

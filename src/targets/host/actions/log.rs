@@ -12,7 +12,7 @@ use crate::{
 use quorate_domain::{
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, CallSuccess, ErrorKind, Failure, Role},
+        action::{ActionSpec, CallSuccess, ErrorKind, Failure, Role, int_value},
         expr::{Type, Value},
     },
 };
@@ -46,9 +46,10 @@ async fn read_member_wal(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
     });
     let (WalPosition { index, term }, owner) = last.await?;
     let id = Value::str(owner.map_or_default(|id| id.to_string()));
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let output = Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new(
+        [("index", int_value(index)), ("term", int_value(term)), ("member_id", id)],
+        false,
+    ))
 }
 
 /// The WAL's directory: the member's own, or `old` if this run moved the data aside.

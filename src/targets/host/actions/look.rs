@@ -213,7 +213,7 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
         .chain(quota.map(|bytes| ("quota", Value::Int(bytes))))
         .chain(data);
-    Ok(CallSuccess { output: Value::map(fields), changed: false })
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// What the member's data directory holds, as far as a hung process leaves it readable.

@@ -53,7 +53,7 @@ async fn read_protection(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
     let own_boot = own_boot_id().map_or_default(|id| id.to_string());
     let reason = reason.map(|reason| ("reason", Value::str(reason)));
     let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
-    Ok(CallSuccess { output: Value::map(fields), changed: false })
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// Why the host must stay up. Fails if DNS does not answer, because the host could then be any machine.

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use crate::{
+    clock::now,
     dispatch::{
         action::{Action, ActionContext, required_arg},
         deadline,
@@ -77,9 +78,8 @@ async fn reboot_host(on: ActionContext<'_>, before: &Value) -> Result<CallSucces
     let until = Instant::now() + left.saturating_sub(DEADLINE_MARGIN);
     request_reboot(on.cluster, host, old, until).await?;
     let new = wait_for_new_boot(on.cluster, host, old, until).await?;
-    let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-    let output = Value::map([("at", at), ("boot_id", Value::str(new.to_string()))]);
-    Ok(CallSuccess { output, changed: true })
+    let at = Value::Time(now().0);
+    Ok(CallSuccess::new([("at", at), ("boot_id", Value::str(new.to_string()))], true))
 }
 
 /// The host that the call names, unless it is this machine.

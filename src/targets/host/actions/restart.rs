@@ -20,7 +20,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
-            InterruptedCallStatus, OnResume,
+            InterruptedCallStatus, OnResume, int_value,
         },
         expr::{Type, Value},
     },
@@ -103,15 +103,14 @@ fn commands(on: ActionContext<'_>) -> Vec<String> {
 }
 
 fn process_identity_value(main: Option<ProcessIdentity>) -> Value {
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let fields = main.map(|main| [("pid", int(main.pid.into())), ("ticks", int(main.ticks))]);
+    let fields = main.map(|main| [("pid", int_value(main.pid)), ("ticks", int_value(main.ticks))]);
     Value::map(fields.into_iter().flatten())
 }
 
 /// The action's result. `at` is the time of the request, by the server's clock.
 fn restart_output(on: ActionContext<'_>, new: ProcessIdentity) -> CallSuccess {
     let output = [("pid", Value::Int(new.pid.into())), ("at", Value::Time(on.call.started_at.0))];
-    CallSuccess { output: Value::map(output), changed: true }
+    CallSuccess::new(output, true)
 }
 
 /// The service that a call names.

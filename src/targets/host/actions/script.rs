@@ -136,8 +136,10 @@ pub fn interpret_exit(
     let [stdout, stderr] = streams.map(truncate_output);
     let expected = call.int("expect_code").unwrap_or(0);
     if code == Some(expected) {
-        let output = Value::map([("stdout", Value::str(stdout)), ("stderr", Value::str(stderr))]);
-        return Ok(CallSuccess { output, changed });
+        return Ok(CallSuccess::new(
+            [("stdout", Value::str(stdout)), ("stderr", Value::str(stderr))],
+            changed,
+        ));
     }
     let how = code
         .map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));

@@ -4,7 +4,7 @@ use quorate_domain::{
     base::text,
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, Failure, Role},
+        action::{ActionSpec, ArgType, CallSuccess, Failure, Role, int_value},
         expr::{Type, Value},
     },
 };
@@ -73,18 +73,17 @@ fn free_space(
     let data = files::directory_bytes(&places.data_dir)?.saturating_add(wal);
     #[expect(clippy::cast_precision_loss, reason = "a comparison of sizes needs no last byte")]
     let enough = |free: u64| Value::Bool(free as f64 >= data as f64 * factor);
-    let int = |bytes: u64| Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX));
     let fields = [
-        ("free_bytes", int(free)),
-        ("data_bytes", int(data)),
-        ("data_free_bytes", int(beside)),
+        ("free_bytes", int_value(free)),
+        ("data_bytes", int_value(data)),
+        ("data_free_bytes", int_value(beside)),
         ("enough", enough(free)),
         ("backups_enough", enough(for_backups)),
     ];
     let lacks = database
         .and_then(|database| describe_space_shortfall(beside, database))
         .map(|text| ("lacks", Value::str(text)));
-    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(lacks)), changed: false })
+    Ok(CallSuccess::new(fields.into_iter().chain(lacks), false))
 }
 
 /// Describes the shortfall if a joining member's disk is too small for the database. The leader would send such a

@@ -172,7 +172,7 @@ fn was_crash_looping(on: ActionContext<'_>) -> Result<bool, Failure> {
 }
 
 fn crash_looping_output(changed: bool) -> CallSuccess {
-    CallSuccess { output: Value::map::<&str>([]), changed }
+    CallSuccess::new([], changed)
 }
 
 async fn wal_fingerprint(places: &MemberRunPaths) -> Result<Option<String>, Failure> {
@@ -311,8 +311,7 @@ async fn last_known_force_source<'a>(
 
 fn start_output(process: &Process, changed: bool) -> CallSuccess {
     let at = process.started_at.map(|at| ("started_at", Value::Time(at.0)));
-    let output = Value::map([("pid", Value::Int(process.pid.into()))].into_iter().chain(at));
-    CallSuccess { output, changed }
+    CallSuccess::new([("pid", Value::Int(process.pid.into()))].into_iter().chain(at), changed)
 }
 
 /// The message for a process that was asked to stop and is still running.

@@ -45,11 +45,11 @@ async fn read_system_logs(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
     let request = SystemLogsRequest(host.clone());
     let SystemLogs { kernel, kubelet } =
         remote::request_on_host(on.cluster, host, request, REQUEST_TIMEOUT).await?;
-    let output = Value::map([
+    let fields = [
         ("kernel", Value::str(last_bytes(&kernel))),
         ("kubelet", Value::str(last_bytes(&kubelet))),
-    ]);
-    Ok(CallSuccess { output, changed: false })
+    ];
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// The agent request for a host's logs. It is separate from the action so that an `agent.yaml` need not allow etcd's

@@ -20,6 +20,7 @@ use super::{
     process::{child::ChildLifetime, command},
     storage::files::{self, exists, io_failure, run_blocking},
 };
+use crate::clock::now;
 use quorate_domain::{
     base::{id::RunId, text, time::Time, x509::Certificate},
     rules::action::{ErrorKind, Failure},
@@ -98,10 +99,6 @@ fn embedded_certificate(kubeconfig: &[u8]) -> Option<Vec<u8>> {
     let context = named(&config["contexts"], &config["current-context"])?;
     let user = named(&config["users"], &context["context"]["user"])?;
     STANDARD.decode(user["user"]["client-certificate-data"].as_str()?).ok()
-}
-
-fn now() -> Time {
-    Time(jiff::Timestamp::now().as_millisecond())
 }
 
 /// The entries of `LEAF_FILES` that exist in `dir`.

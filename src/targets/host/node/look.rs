@@ -5,7 +5,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use futures::future::{join, join_all};
@@ -18,6 +18,7 @@ use super::{
     unit::{self, flag_path, flag_values},
 };
 use crate::{
+    clock::now,
     host::{
         process,
         remote::{Access, HostRequest, request_on_host},
@@ -106,10 +107,6 @@ impl HostRequest for HostProbeRequest {
                 .collect();
         Ok(seen)
     }
-}
-
-fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Probes one service. Returns its state and its command line or manifest.

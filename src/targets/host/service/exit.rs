@@ -7,11 +7,14 @@ use std::{
     fs,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use super::platform_of;
-use crate::host::{process, storage::files};
+use crate::{
+    clock::now,
+    host::{process, storage::files},
+};
 use quorate_domain::{
     base::time::Time, etcd::probe::exit::MemberExit, inventory::Member, rules::action::Failure,
 };
@@ -36,8 +39,7 @@ pub(in crate::host) async fn last_exit(
 
 /// When the first process started, which also covers a host that is a container.
 fn boot_time() -> Option<Time> {
-    let now = Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).ok()?);
-    Some(now.before(process::age(1)?))
+    Some(now().before(process::age(1)?))
 }
 
 /// When a WAL directory and its files last changed.

@@ -399,6 +399,15 @@ pub(in crate::host) fn read_lossy(path: &Path) -> io::Result<String> {
     fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// A file's text, or `None` if it does not exist.
+pub(crate) fn read_optional_file(file: &Path) -> Result<Option<String>, Failure> {
+    match fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_failure("reading", file, &error)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;

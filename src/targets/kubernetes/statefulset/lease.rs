@@ -1,23 +1,22 @@
 //! Stores a run's claim on a `StatefulSet` in a Lease, because the members' volumes are not directly accessible.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
 use super::set::configured_statefulset;
-use crate::kubernetes::objects::{KubeObjectClient, get_from_any_server};
+use crate::{
+    clock::now,
+    kubernetes::objects::{KubeObjectClient, get_from_any_server},
+};
 use quorate_domain::{
-    base::{id::RunId, time::Time},
+    base::id::RunId,
     etcd::recovery::claim::Claim,
     inventory::Cluster,
     rules::action::{Call, ErrorKind, Failure},
 };
 
 const CLAIM_ANNOTATION: &str = "quorate.dev/claim";
-
-pub(super) fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
 
 /// The API path of the namespace's leases, and the name of the claim's Lease.
 fn lease_path_and_name(cluster: &Cluster) -> Result<(String, String), Failure> {

@@ -11,11 +11,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    lease,
-    set::{LiveStatefulSet, container_status},
-};
-use crate::{kubernetes::api, net::http::RequestFailure};
+use super::set::{LiveStatefulSet, container_status};
+use crate::{clock::now, kubernetes::api, net::http::RequestFailure};
 use quorate_domain::{
     base::time::Time,
     etcd::probe::{
@@ -127,8 +124,7 @@ impl LiveStatefulSet<'_> {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
         let spec = self.find_at(&path).await?.unwrap_or_default()["spec"].take();
         let lasts = Duration::from_secs(spec["leaseDurationSeconds"].as_u64().unwrap_or(0));
-        let is_heard =
-            parse_time(&spec["renewTime"]).is_some_and(|at| lease::now().since(at) <= lasts);
+        let is_heard = parse_time(&spec["renewTime"]).is_some_and(|at| now().since(at) <= lasts);
         Ok((!is_heard).then_some(node))
     }
 }
@@ -146,7 +142,7 @@ async fn probe_process(
             format!("the kubelet on node {node} is unresponsive"),
         ));
     }
-    Ok(process_from_status(container_status(&pod, set.etcd_container()), lease::now()))
+    Ok(process_from_status(container_status(&pod, set.etcd_container()), now()))
 }
 
 fn process_from_status(status: &Json, now: Time) -> ReadingValue<Option<Process>> {

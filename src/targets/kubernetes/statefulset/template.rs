@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::set::array_items;
+use crate::host::process::member_flags::env_var_for_flag;
 use quorate_domain::inventory::Member;
 
 /// The container fields that determine how etcd is started.
@@ -19,10 +20,6 @@ fn command_and_args(container: &Json) -> impl Iterator<Item = &str> {
     array_items(&container["command"])
         .chain(array_items(&container["args"]))
         .filter_map(Json::as_str)
-}
-
-fn env_var_for_flag(flag: &str) -> String {
-    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
 /// Whether a container sets a flag or its variable to anything but `false`.

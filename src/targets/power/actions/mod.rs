@@ -8,9 +8,12 @@ use super::{
     Switch,
     controller::{Controller, STATUS_TIMEOUT},
 };
-use crate::dispatch::{
-    action::{Action, ActionContext, required_arg},
-    deadline::effect_time_remaining,
+use crate::{
+    clock::now,
+    dispatch::{
+        action::{Action, ActionContext, required_arg},
+        deadline::effect_time_remaining,
+    },
 };
 use quorate_domain::{
     host::power::PowerState,
@@ -64,7 +67,7 @@ async fn read_power(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         ("state", Value::str(status.state.label())),
     ];
     output.extend(status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string()))));
-    Ok(CallSuccess { output: Value::map(output), changed: false })
+    Ok(CallSuccess::new(output, false))
 }
 
 fn power_off_action() -> Action {
@@ -106,8 +109,8 @@ async fn switch(on: ActionContext<'_>, to: Switch, before: &Value) -> Result<Cal
         let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
         controller.switch(to, left.saturating_sub(DEADLINE_MARGIN)).await?;
     }
-    let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-    Ok(CallSuccess { output: Value::map([("at", at)]), changed: !is_done })
+    let at = Value::Time(now().0);
+    Ok(CallSuccess::new([("at", at)], !is_done))
 }
 
 fn commands(on: ActionContext<'_>, to: Switch) -> Vec<String> {

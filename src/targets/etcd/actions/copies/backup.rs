@@ -22,7 +22,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind, Role,
+            RetainedFileKind, Role, int_value, string_list,
         },
         expr::{Type, Value},
     },
@@ -33,7 +33,7 @@ pub(crate) const PRUNE_BACKUPS: &str = "etcd.prune_backups";
 
 /// The output field `removed_runs`.
 pub(crate) fn removed_runs_field(removed: &[RunId]) -> (&'static str, Value) {
-    ("removed_runs", Value::list(removed.iter().map(|run| Value::str(run.to_string())).collect()))
+    ("removed_runs", string_list(removed))
 }
 
 /// Multiplies a size by a factor.
@@ -82,8 +82,7 @@ async fn prune_backups(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (retention, factor) = (retention_for(on), on.cluster.etcd.backups.min_free_factor);
     run_blocking(move |_| {
         let removed = free_space_on_host(&store, &retention, &places, factor)?;
-        let output = Value::map([removed_runs_field(&removed)]);
-        Ok(CallSuccess { output, changed: !removed.is_empty() })
+        Ok(CallSuccess::new([removed_runs_field(&removed)], !removed.is_empty()))
     })
     .await
 }
@@ -135,15 +134,15 @@ async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         let mut gone = backups.remove_expired(&retention)?;
         let for_space = free_space_on_host(&backups, &retention, &places, factor)?;
         gone.extend(&for_space);
-        let count = |runs: &[RunId]| Value::Int(i64::try_from(runs.len()).unwrap_or(i64::MAX));
-        let output = Value::map([
+        let count = |runs: &[RunId]| int_value(runs.len());
+        let fields = [
             ("path", Value::str(backups.backup_path(run).to_string_lossy())),
             ("backup_bytes", bytes),
             ("removed", count(&gone)),
             ("removed_for_space", count(&for_space)),
             removed_runs_field(&gone),
-        ]);
-        Ok(CallSuccess { output, changed: true })
+        ];
+        Ok(CallSuccess::new(fields, true))
     })
     .await
 }

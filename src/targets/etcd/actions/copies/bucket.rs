@@ -19,7 +19,10 @@ use quorate_domain::{
     etcd::backups::BackupRole,
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
+            string_list,
+        },
         expr::{Type, Value},
     },
 };
@@ -75,7 +78,7 @@ async fn upload_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         removed_runs_field(&uploaded.removed),
         ("warnings", Value::list(warnings)),
     ];
-    Ok(CallSuccess { output: Value::map(fields), changed: true })
+    Ok(CallSuccess::new(fields, true))
 }
 
 fn upload_backup_commands(on: ActionContext<'_>) -> Vec<String> {
@@ -108,9 +111,8 @@ pub(crate) fn download_backup_action() -> Action {
 async fn download_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let wanted = on.call.text("backup").unwrap_or_default();
     let found = download(host_backups(on).await?, wanted).await?;
-    let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
-    let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
-    Ok(CallSuccess { output, changed: found.changed })
+    let warnings = string_list(found.warnings);
+    Ok(CallSuccess::new([("url", Value::str(found.url)), ("warnings", warnings)], found.changed))
 }
 
 fn download_backup_commands(on: ActionContext<'_>) -> Vec<String> {

@@ -212,8 +212,7 @@ async fn run_drill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     run_blocking(move |_| remove_run_files(&places)).await?;
     let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
     let figures = [("recovery_ms", took), ("loss_revisions", behind)];
-    let output = Value::map(figures.map(|(name, figure)| (name, Value::Int(figure))));
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new(figures.map(|(name, figure)| (name, Value::Int(figure))), false))
 }
 
 /// The revision gap between the most and least advanced voters that answer.

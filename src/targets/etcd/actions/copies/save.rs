@@ -118,14 +118,14 @@ async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         store.put(&partial, &note)?;
         let for_space = i64::try_from(removed.len()).unwrap_or(i64::MAX);
         removed.extend(store.remove_expired(&retention)?);
-        let output = Value::map([
+        let fields = [
             ("path", Value::str(path.to_string_lossy())),
             ("revision", Value::Int(note.snapshot["revision"].as_i64().unwrap_or(0))),
             ("backup_bytes", Value::Int(note.snapshot["bytes"].as_i64().unwrap_or(0))),
             removed_runs_field(&removed),
             ("removed_for_space", Value::Int(for_space)),
-        ]);
-        Ok(CallSuccess { output, changed: true })
+        ];
+        Ok(CallSuccess::new(fields, true))
     })
     .await
 }

@@ -169,7 +169,7 @@ async fn scratch_start_output(
         ("alone", Value::Bool(is_alone)),
         ("discarded", Value::Int(before.discarded)),
     ];
-    CallSuccess { output: Value::map(fields.into_iter().chain(commit)), changed }
+    CallSuccess::new(fields.into_iter().chain(commit), changed)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind, Role,
+            RetainedFileKind, Role, int_value,
         },
         expr::{Type, Value},
     },
@@ -154,28 +154,24 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     })
     .await?;
     let (sha256, bytes, held, hash_kv, compact_revision) = finished?;
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
     let why_not = unusable_data_reason(&status, scratch).map(|why| ("why_not", Value::str(why)));
     let fields = [
         ("path", Value::str(path.to_string_lossy())),
         ("revision", Value::Int(held.revision)),
         ("hash", Value::str(held.hash)),
         ("keys", Value::Int(held.keys)),
-        ("bytes", int(bytes)),
+        ("bytes", int_value(bytes)),
         ("sha256", Value::str(sha256)),
         ("of", Value::str(of)),
         ("member_id", Value::str(status.member_id.to_string())),
         ("cluster_id", Value::str(status.cluster_id.to_string())),
         ("version", Value::str(status.version)),
-        ("index", int(status.applied_index)),
-        ("term", int(status.raft_term)),
+        ("index", int_value(status.applied_index)),
+        ("term", int_value(status.raft_term)),
         ("hash_kv", Value::Int(hash_kv)),
         ("compact_revision", Value::Int(compact_revision)),
     ];
-    Ok(CallSuccess {
-        output: Value::map(fields.into_iter().chain(why_not).chain(v2_keys)),
-        changed: true,
-    })
+    Ok(CallSuccess::new(fields.into_iter().chain(why_not).chain(v2_keys), true))
 }
 
 /// Adds the remedy to an error that denies access.

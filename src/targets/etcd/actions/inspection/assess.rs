@@ -2,15 +2,13 @@
 
 use crate::{
     Depth,
+    clock::now,
     dispatch::action::{Action, ActionContext, empty_output},
     etcd::probe::{self, connections::ProbeConnections, unresponsive::UnresponsiveSet},
 };
-use quorate_domain::{
-    base::time::Time,
-    rules::{
-        action::{ActionSpec, CallSuccess, Failure},
-        expr::{Type, Value},
-    },
+use quorate_domain::rules::{
+    action::{ActionSpec, CallSuccess, Failure},
+    expr::{Type, Value},
 };
 
 pub(crate) fn action() -> Action {
@@ -25,20 +23,16 @@ pub(crate) fn action() -> Action {
 
 async fn assess_cluster(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let connections = ProbeConnections::new(&on.cluster.etcd);
+    // Uses the wall clock, because an action is not given the engine's clock.
     let evidence = probe::probe_cluster(
         on.cluster,
         Depth::Full,
         &UnresponsiveSet::default(),
         &connections,
-        &wall_clock_now,
+        &now,
     )
     .await;
     let json = serde_json::to_value(&evidence).unwrap_or_default();
     let evidence = Value::from_json(&json).unwrap_or_else(empty_output);
-    Ok(CallSuccess { output: Value::map([("evidence", evidence)]), changed: false })
-}
-
-/// The wall clock, used because an action is not given the engine's clock.
-fn wall_clock_now() -> Time {
-    Time(jiff::Timestamp::now().as_millisecond())
+    Ok(CallSuccess::new([("evidence", evidence)], false))
 }

@@ -22,7 +22,7 @@ use quorate_domain::{
     etcd::probe::evidence::{ListedMember, MemberStatus},
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure, Role},
+        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure, Role, string_list},
         expr::{Type, Value},
     },
 };
@@ -192,9 +192,7 @@ fn comparison_output(
         && all.iter().all(|hashed| ids.contains(&hashed.status.member_id) && !hashed.lacks)
         && expected_cluster.is_none_or(|id| id.is_some_and(|id| cluster_ids.contains(&id)))
         && expected_ids.is_none_or(|list| list.is_some_and(|list| list == ids));
-    let shown = |ids: BTreeSet<EtcdId>| {
-        Value::list(ids.iter().map(|id| Value::str(id.to_string())).collect())
-    };
+    let shown = |ids: BTreeSet<EtcdId>| string_list(ids);
     Value::map([
         ("equal", Value::Bool(equal)),
         ("revision", Value::Int(revision)),

@@ -2,14 +2,12 @@
 //!
 //! It queries every member's host and changes nothing, so it is always safe to run.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 
 use crate::{
+    clock::now,
     dispatch::{
         action::{Action, ActionContext},
         deadline::run_detached,
@@ -50,18 +48,14 @@ pub(crate) fn action() -> Action {
 async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     if on.cluster.etcd.discovery.is_some() {
         let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
-        return Ok(CallSuccess { output: Value::map(output), changed: false });
+        return Ok(CallSuccess::new(output, false));
     }
     let asked = on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
     let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
     let found = diagnose(on.cluster, &heard, now());
     let causes = found.causes.into_iter().map(Value::str).collect();
     let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
-    Ok(CallSuccess { output: Value::map(output), changed: false })
-}
-
-fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    Ok(CallSuccess::new(output, false))
 }
 
 async fn run_host_checks(

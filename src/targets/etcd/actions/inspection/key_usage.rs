@@ -12,7 +12,7 @@ use crate::{
 use quorate_domain::{
     base::text,
     rules::{
-        action::{ActionSpec, CallSuccess, Failure},
+        action::{ActionSpec, CallSuccess, Failure, int_value},
         expr::{Type, Value},
     },
 };
@@ -88,9 +88,9 @@ async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             break;
         }
     }
-    let bytes = Value::Int(i64::try_from(usage.stored_bytes()).unwrap_or(i64::MAX));
-    let output = Value::map([("bytes", bytes), ("largest", Value::str(usage.describe_largest()))]);
-    Ok(CallSuccess { output, changed: false })
+    let bytes = int_value(usage.stored_bytes());
+    let fields = [("bytes", bytes), ("largest", Value::str(usage.describe_largest()))];
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// The keys that the next request covers: those from `from` that share its first `depth` bytes.

@@ -39,7 +39,7 @@ async fn read_database_space(on: ActionContext<'_>) -> Result<CallSuccess, Failu
     let fields =
         [("bytes", Value::Int(sizes.db_size())), ("used", Value::Int(sizes.raft_used_db_size()))];
     let quota = quota.map(|quota| ("quota", Value::Int(quota)));
-    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(quota)), changed: false })
+    Ok(CallSuccess::new(fields.into_iter().chain(quota), false))
 }
 
 /// Reads the quota from the member's metrics, which its client port serves too.

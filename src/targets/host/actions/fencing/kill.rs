@@ -63,10 +63,7 @@ fn commands(on: ActionContext<'_>) -> Vec<String> {
 
 async fn kill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let member = on.member()?;
-    let done = |changed, spared| CallSuccess {
-        output: Value::map([("spared", Value::Bool(spared))]),
-        changed,
-    };
+    let done = |changed, spared| CallSuccess::new([("spared", Value::Bool(spared))], changed);
     let Some(found) = running_process(member, STATUS_TIMEOUT).await? else {
         return Ok(done(false, false));
     };

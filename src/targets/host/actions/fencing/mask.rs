@@ -107,7 +107,7 @@ async fn mask(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Fail
     let response = PEER_RESPONSE_VALUES.into_iter().find(|(_, kind)| Some(*kind) == response);
     let blank = response.map(|(name, _)| ("blank", Value::str(name)));
     let put = ("put", Value::Bool(changed || was_left));
-    Ok(CallSuccess { output: Value::map([put].into_iter().chain(blank)), changed })
+    Ok(CallSuccess::new([put].into_iter().chain(blank), changed))
 }
 
 async fn unmask(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {

@@ -144,8 +144,8 @@ async fn probe_result_if_running(
 
 fn stop_output(pid: Option<u32>, ended_by: &'static str) -> CallSuccess {
     let pid = pid.map(|pid| ("pid", Value::Int(pid.into())));
-    let output = Value::map([("ended_by", Value::str(ended_by))].into_iter().chain(pid));
-    CallSuccess { output, changed: ended_by != "was_gone" }
+    let fields = [("ended_by", Value::str(ended_by))].into_iter().chain(pid);
+    CallSuccess::new(fields, ended_by != "was_gone")
 }
 
 async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {

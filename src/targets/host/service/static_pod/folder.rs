@@ -4,7 +4,7 @@
 //! the folder and a copy takes its place.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -12,7 +12,7 @@ use std::{
 use super::manifest::{COPY_HEADER, StaticPodManifest};
 use crate::host::{
     node::manifests::{ensure_no_duplicate_manifest, moved_out_path},
-    storage::files::{self, exists, io_failure, remove_created_path, rename},
+    storage::files::{self, exists, io_failure, read_optional_file, remove_created_path, rename},
 };
 use quorate_domain::{
     base::id::RunId,
@@ -177,14 +177,6 @@ fn remove_file_and_empty_dir(file: &Path) -> Result<bool, Failure> {
     let was_there = remove_created_path(file)?;
     file.parent().map(fs::remove_dir).transpose().ok();
     Ok(was_there)
-}
-
-fn read_optional_file(file: &Path) -> Result<Option<String>, Failure> {
-    match fs::read_to_string(file) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_failure("reading", file, &error)),
-    }
 }
 
 #[cfg(test)]

@@ -205,7 +205,7 @@ async fn pause_gitops(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
     }
     let changed = !paused.is_empty();
-    Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
+    Ok(CallSuccess::new([("paused", Value::list(paused))], changed))
 }
 
 fn pause_gitops_commands(on: ActionContext<'_>) -> Vec<String> {

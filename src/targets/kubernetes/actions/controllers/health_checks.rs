@@ -18,7 +18,10 @@ use crate::{
     kubernetes::objects::get_from_any_server,
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+    action::{
+        ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule,
+        string_list,
+    },
     expr::{Type, Value},
 };
 
@@ -85,9 +88,8 @@ async fn pause(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     };
     let found = read().await?.len();
     let paused = check_status::wait_until_all_paused(&despite, read).await?;
-    let paused = Value::list(paused.into_iter().map(Value::str).collect());
-    let output = Value::map([("paused", paused), ("any", Value::Bool(found > 0))]);
-    Ok(CallSuccess { output, changed: found > 0 })
+    let paused = string_list(paused);
+    Ok(CallSuccess::new([("paused", paused), ("any", Value::Bool(found > 0))], found > 0))
 }
 
 /// Reverts this run's pauses of both kinds of health check. A failure with one kind does not skip the other.

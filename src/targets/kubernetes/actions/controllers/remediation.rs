@@ -34,7 +34,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RequiredRbacRule,
+            RequiredRbacRule, string_list,
         },
         expr::{Type, Value},
     },
@@ -71,8 +71,7 @@ async fn check_controllers(on: ActionContext<'_>) -> Result<CallSuccess, Failure
     let node = FetchedObject::read_node(on).await?;
     let has_machine =
         check_pause_preconditions(on, &node).await?.is_some() || is_terminated_by_karpenter(&node);
-    let output = Value::map([("has_machine", Value::Bool(has_machine))]);
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new([("has_machine", Value::Bool(has_machine))], false))
 }
 
 fn check_controllers_commands(on: ActionContext<'_>) -> Vec<String> {
@@ -150,14 +149,14 @@ async fn pause_controllers(on: ActionContext<'_>) -> Result<CallSuccess, Failure
         Err(failure) => Err(failure),
     };
     let paused = match paused {
-        Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+        Ok(paused) => string_list(paused),
         Err(failure) => return Err(append_resume_error(failure, resume(on).await)),
     };
     let until =
         hold.now.saturating_add(jiff::SignedDuration::try_from(HOLD_DURATION).unwrap_or_default());
     let until = until.map_or(0, Timestamp::as_millisecond);
     let output = [("paused", paused), ("until", Value::Time(until))];
-    Ok(CallSuccess { output: Value::map(output), changed: true })
+    Ok(CallSuccess::new(output, true))
 }
 
 fn pause_controllers_commands(on: ActionContext<'_>) -> Vec<String> {

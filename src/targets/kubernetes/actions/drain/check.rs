@@ -72,9 +72,8 @@ async fn check_drain(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let sentences: Vec<String> =
         sentences.map(|(lead, pods)| format!("{lead} {}.", pods.join(", "))).collect();
     let warning = Value::str(sentences.join(" "));
-    let output =
-        Value::map([("at_risk", Value::list(at_risk)), ("warning", warning), runs_quorate]);
-    Ok(CallSuccess { output, changed: false })
+    let fields = [("at_risk", Value::list(at_risk)), ("warning", warning), runs_quorate];
+    Ok(CallSuccess::new(fields, false))
 }
 
 fn commands(on: ActionContext<'_>) -> Vec<String> {

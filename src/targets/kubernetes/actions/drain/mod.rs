@@ -41,7 +41,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-            OnResume, RequiredRbacRule,
+            OnResume, RequiredRbacRule, string_list,
         },
         expr::{Type, Value},
     },
@@ -120,12 +120,12 @@ async fn drain_node(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess
         ),
     })?;
     let count = i64::try_from(all).unwrap_or(i64::MAX);
-    let output = Value::map([
+    let fields = [
         ("uid", Value::str(subject.uid())),
         ("evicted", Value::Int(count)),
-        ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
-    ]);
-    Ok(CallSuccess { output, changed: all > 0 })
+        ("stuck", string_list(stuck)),
+    ];
+    Ok(CallSuccess::new(fields, all > 0))
 }
 
 fn commands(on: ActionContext<'_>) -> Vec<String> {

@@ -120,8 +120,7 @@ async fn read_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     ];
     let made = creation_time(&node);
     let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
-    let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))), false))
 }
 
 pub(in crate::kubernetes::actions) fn forget_node_action() -> Action {

@@ -28,6 +28,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule,
+            int_value, string_list,
         },
         expr::{Type, Value},
     },
@@ -183,8 +184,7 @@ async fn find_deleted(
 /// The result of deleting the objects with these names.
 pub fn deletion_result(mut names: Vec<String>) -> CallSuccess {
     names.sort_unstable();
-    let (count, changed) =
-        (Value::Int(i64::try_from(names.len()).unwrap_or(i64::MAX)), !names.is_empty());
-    let names = Value::list(names.into_iter().map(Value::str).collect());
-    CallSuccess { output: Value::map([(DELETED_FIELD, names), ("count", count)]), changed }
+    let (count, changed) = (int_value(names.len()), !names.is_empty());
+    let names = string_list(names);
+    CallSuccess::new([(DELETED_FIELD, names), ("count", count)], changed)
 }

@@ -138,7 +138,6 @@ pub fn events_result(events: &[ObjectEvent]) -> CallSuccess {
             ("last_seen", Value::str(one.last_seen.as_str())),
         ])
     });
-    let output =
-        Value::map([("events", Value::list(events.collect())), ("text", Value::str(text))]);
-    CallSuccess { output, changed: false }
+    let fields = [("events", Value::list(events.collect())), ("text", Value::str(text))];
+    CallSuccess::new(fields, false)
 }

@@ -52,6 +52,5 @@ async fn get(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             found.path
         )));
     }
-    let output = Value::map(Value::from_json(&found.object).map(|object| ("object", object)));
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new(Value::from_json(&found.object).map(|object| ("object", object)), false))
 }

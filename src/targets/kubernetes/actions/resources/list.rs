@@ -11,7 +11,7 @@ use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
     base::text,
     rules::{
-        action::{ActionSpec, ArgType, Call, CallSuccess, Failure, RequiredRbacRule},
+        action::{ActionSpec, ArgType, Call, CallSuccess, Failure, RequiredRbacRule, int_value},
         expr::{Type, Value},
     },
 };
@@ -98,9 +98,8 @@ impl<'c> Listing<'c> {
     pub fn finish(self) -> CallSuccess {
         let names = self.items.iter().filter_map(|item| item.get("metadata")?.get("name").cloned());
         let names = Value::list(names.collect());
-        let count = Value::Int(i64::try_from(self.items.len()).unwrap_or(i64::MAX));
-        let output =
-            Value::map([("names", names), ("count", count), ("items", Value::list(self.items))]);
-        CallSuccess { output, changed: false }
+        let count = int_value(self.items.len());
+        let fields = [("names", names), ("count", count), ("items", Value::list(self.items))];
+        CallSuccess::new(fields, false)
     }
 }

@@ -68,7 +68,7 @@ async fn read_pod_log(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         on.call.text("instance") == Some("previous")
     );
     let log = read_log(&server, &pod, &query).await?;
-    Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
+    Ok(CallSuccess::new([("log", Value::str(log))], false))
 }
 
 /// The container that a pod's annotation names, if the pod can be read and has it.

@@ -91,8 +91,7 @@ async fn diff_manifest(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         );
         return Err(Failure::new(ErrorKind::RefusedByGuard, message));
     }
-    let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
-    Ok(CallSuccess { output, changed: false })
+    Ok(CallSuccess::new([("diff", Value::str(diff)), ("namespaces", Value::map(sets))], false))
 }
 
 pub(in crate::kubernetes::actions) fn apply_manifest_action() -> Action {
@@ -130,8 +129,8 @@ async fn apply_manifest(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         let written = retry_on_conflict(|| apply_if_changed(&server, on.call, wanted)).await;
         written.map_err(|failure| partial_apply_failure(&all[..nth], failure))?;
     }
-    let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
-    Ok(CallSuccess { output, changed: !arg_or_placeholder(on.call, "diff", "").is_empty() })
+    let fields = [("at", Value::Time(on.call.started_at.0))];
+    Ok(CallSuccess::new(fields, !arg_or_placeholder(on.call, "diff", "").is_empty()))
 }
 
 fn apply_manifest_commands(on: ActionContext<'_>) -> Vec<String> {

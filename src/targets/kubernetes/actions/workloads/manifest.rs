@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     host::storage::files::{io_failure, run_blocking},
+    kubernetes::actions::resources::subject::invalid,
     kubernetes::objects::validate_object_name,
 };
 use quorate_domain::{
@@ -41,10 +42,6 @@ pub(in crate::kubernetes::actions) struct ManifestObject {
     /// The object's API path.
     pub(in crate::kubernetes::actions) path: String,
     pub(in crate::kubernetes::actions) object: Json,
-}
-
-fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorKind::Invalid, message)
 }
 
 /// Reads the objects of the manifest that a call names. `ConfigMap`s come first, because new pods read them.

@@ -69,7 +69,7 @@ async fn restart(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         Ok((annotations[RESTARTED_AT_ANNOTATION] != at.as_str()).then_some(wanted))
     };
     server.patch_with_retry(&path, object, change).await?;
-    Ok(CallSuccess { output: Value::map::<&str>([]), changed: true })
+    Ok(CallSuccess::new([], true))
 }
 
 /// Fails if a change to the workload's template would not replace its pods.

@@ -88,7 +88,7 @@ pub(super) fn pod_actions() -> Vec<Action> {
 
 async fn open_member_volume(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let there = volume::ensure_target_helper_pod(on).await?;
-    Ok(CallSuccess { output: Value::map([("there", Value::Bool(there))]), changed: there })
+    Ok(CallSuccess::new([("there", Value::Bool(there))], there))
 }
 
 /// The range without `ordinal`, or `None` if that would leave a gap.

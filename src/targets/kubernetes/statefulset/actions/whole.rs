@@ -145,14 +145,14 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     };
     let outward = turns(&names);
     names.reverse();
-    let output = Value::map([
+    let fields = [
         ("namespace", Value::str(set.named.namespace.as_str())),
         ("name", Value::str(set.named.name.as_str())),
         ("held", Value::Bool(HoldAnnotation::from_object(&set.object).is_some())),
         ("inward", turns(&names)),
         ("outward", outward),
-    ]);
-    Ok(CallSuccess { output, changed: false })
+    ];
+    Ok(CallSuccess::new(fields, false))
 }
 
 async fn set_pod_start_mode(
