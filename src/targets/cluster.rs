@@ -141,11 +141,11 @@ impl InventoryTarget {
         depth: Depth,
         now: &(dyn Fn() -> Time + Send + Sync),
     ) -> EtcdEvidence {
-        let look = async {
+        let probe = async {
             let silent = self.silences.current_set();
             let connections = self.connections.begin_probe(&entry.etcd, depth);
-            let look = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
-            let evidence = self.with_member_access(look).await;
+            let probe = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
+            let evidence = self.with_member_access(probe).await;
             self.connections.end_probe(&connections);
             self.remember_member_ids(&evidence);
             self.silences.update_from_probe(&evidence, depth);
@@ -154,11 +154,11 @@ impl InventoryTarget {
         // The certificates are cached, so do not read them before the members are known.
         let is_undiscovered = entry.etcd.discovery.is_some() && entry.etcd.members.is_empty();
         if depth != Depth::Full || is_undiscovered {
-            let evidence = look.await;
+            let evidence = probe.await;
             return EtcdEvidence { certificates: self.certificates.last_read(), ..evidence };
         }
         let (evidence, certificates) =
-            join(look, self.with_member_access(self.certificates.for_cluster(entry))).await;
+            join(probe, self.with_member_access(self.certificates.for_cluster(entry))).await;
         EtcdEvidence { certificates, ..evidence }
     }
 
@@ -342,10 +342,12 @@ async fn probe_nodes(api: &KubernetesTarget) -> NodesEvidence {
 
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
-    for finding in findings.iter_mut().filter(|one| one.ok && one.capability == Capability::Host) {
+    for finding in
+        findings.iter_mut().filter(|finding| finding.ok && finding.capability == Capability::Host)
+    {
         let host = HostName::from(finding.target.as_str());
         if remote::remote_transport(cluster, &host)
-            .is_some_and(|way| *way != quorate_domain::inventory::Transport::NONE)
+            .is_some_and(|transport| *transport != quorate_domain::inventory::Transport::NONE)
             && let Err(failure) =
                 remote::require_features(cluster, &host, agent_requests::needed_features()).await
         {
@@ -384,7 +386,7 @@ impl Target for InventoryTarget {
     fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
         *self.discovered.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(known);
         if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_some() {
-            let listed = known.members.iter().map(|one| (one.name.clone(), one.id));
+            let listed = known.members.iter().map(|member| (member.name.clone(), member.id));
             self.member_ids.update(|ids| *ids = listed.collect());
         }
     }

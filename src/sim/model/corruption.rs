@@ -41,7 +41,7 @@ pub(super) fn compare_hashes(world: &SimClusterModel, call: &Call) -> Result<Cal
     let ignored = call.args.get("ignore").and_then(Value::as_list).unwrap_or_default();
     let (mut voters, mut hashes) = (ComparedVoters::new(), VoterHashes::new());
     for name in world.voters(cluster) {
-        if ignored.iter().any(|one| one.as_str() == Some(name.as_str())) {
+        if ignored.iter().any(|ignored_name| ignored_name.as_str() == Some(name.as_str())) {
             continue;
         }
         let data = world.machines.get(&name).and_then(|machine| machine.data.as_ref());

@@ -129,9 +129,9 @@ pub(super) fn choose_survivor(
             Some(place.history)
         };
         let hashes: BTreeMap<MemberName, i64> = choose::remaining_candidates(&all)
-            .map(|one| {
-                let hash = history(&one.member).unwrap_or(0) * 1_000_003 + ground.at;
-                (one.member.clone(), hash)
+            .map(|candidate| {
+                let hash = history(&candidate.member).unwrap_or(0) * 1_000_003 + ground.at;
+                (candidate.member.clone(), hash)
             })
             .collect();
         choose::ensure_hashes_match(ground, &hashes)?;
@@ -164,8 +164,8 @@ pub(super) fn check_may_force(
     world: &mut SimClusterModel,
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
-    let is_flagged =
-        call_machine_mut(world, call).is_ok_and(|one| one.flagged && one.process.is_some());
+    let is_flagged = call_machine_mut(world, call)
+        .is_ok_and(|machine| machine.flagged && machine.process.is_some());
     force::reject_force_new_cluster_flag(call, is_flagged.then(|| "in its arguments".into()))?;
     Ok(CallSuccess::new([], false))
 }
@@ -180,7 +180,7 @@ pub(super) fn restore_snapshot(
             .order
             .iter()
             .zip(1_u64..)
-            .find(|(one, _)| **one == call_member_name(call))
+            .find(|(name, _)| **name == call_member_name(call))
             .map_or(0, |(_, n)| n),
     );
     let machine = require_stopped_machine(world, call)?;

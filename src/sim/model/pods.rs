@@ -11,7 +11,7 @@ use quorate_domain::{
 };
 
 pub(super) fn inspect_pods(world: &SimClusterModel, call: &Call) -> CallSuccess {
-    let others = world.order.iter().filter(|one| Some(one.as_str()) != call.text("around"));
+    let others = world.order.iter().filter(|name| Some(name.as_str()) != call.text("around"));
     let names: Vec<&str> = others.map(MemberName::as_str).collect();
     let turns = |names: Vec<&str>| {
         Value::map(

@@ -87,7 +87,7 @@ pub(super) fn delete(world: &mut SimClusterModel, call: &Call) -> Result<CallSuc
         .and_then(|change| change.deletes)
         .unwrap_or_default();
     let selected = plan_deletion(world, call)?.deletes.unwrap_or_default();
-    let (names, uids) = selected.into_iter().filter(|one| listed.contains(one)).unzip();
+    let (names, uids) = selected.into_iter().filter(|object| listed.contains(object)).unzip();
     world.objects.delete(&uids);
     Ok(deletion_result(names))
 }

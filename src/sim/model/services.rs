@@ -51,8 +51,7 @@ pub(super) fn restart_service(
         (node.state, node.since) = (SimulatedNodeState::Ready, None);
     } else if service == RUNTIME {
         let troubles = &mut world.kubernetes.services.troubles;
-        troubles
-            .retain(|of, trouble| of.as_str() != host || *trouble != ServiceFailureCause::Runtime);
+        troubles.retain(|of, error| of.as_str() != host || *error != ServiceFailureCause::Runtime);
     }
     *world.kubernetes.services.starts.entry((host, service)).or_default() += 1;
     Ok(restart_output(call))

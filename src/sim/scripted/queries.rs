@@ -24,15 +24,16 @@ impl FakeTarget {
     }
 
     pub(crate) fn query_result(&self, query: &NamedPrometheusQuery) -> Result<f64, String> {
-        let matches =
-            |one: &&ScriptedQuery| one.name == query.name && query.text.contains(&one.containing);
+        let matches = |scripted: &&ScriptedQuery| {
+            scripted.name == query.name && query.text.contains(&scripted.containing)
+        };
         let result = self
             .lock_model()
             .queries
             .iter()
-            .map(|(one, _)| one)
+            .map(|(scripted, _)| scripted)
             .rfind(matches)
-            .map(|one| one.result);
+            .map(|scripted| scripted.result);
         result.unwrap_or(Err("no result is scripted")).map_err(str::to_owned)
     }
 }
@@ -40,14 +41,15 @@ impl FakeTarget {
 /// Answers a playbook's query. It has no name, so the latest script applies whose `containing` matches.
 pub(crate) fn run_query(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let promql = call.text("query").unwrap_or_default();
-    let series = match world.queries.iter().rfind(|(one, _)| promql.contains(&one.containing)) {
-        Some((_, Some(series))) => series.clone(),
-        None | Some((ScriptedQuery { result: Err(ScriptedQuery::EMPTY), .. }, _)) => Vec::new(),
-        Some((ScriptedQuery { result: Err(why), .. }, _)) => {
-            return Err(Failure::new(ErrorKind::Other, format!("the query failed: {why}")));
-        }
-        Some((ScriptedQuery { result: Ok(value), .. }, _)) => vec![(BTreeMap::new(), *value)],
-    };
+    let series =
+        match world.queries.iter().rfind(|(scripted, _)| promql.contains(&scripted.containing)) {
+            Some((_, Some(series))) => series.clone(),
+            None | Some((ScriptedQuery { result: Err(ScriptedQuery::EMPTY), .. }, _)) => Vec::new(),
+            Some((ScriptedQuery { result: Err(why), .. }, _)) => {
+                return Err(Failure::new(ErrorKind::Other, format!("the query failed: {why}")));
+            }
+            Some((ScriptedQuery { result: Ok(value), .. }, _)) => vec![(BTreeMap::new(), *value)],
+        };
     let only =
         if let [(_, value)] = series[..] { Some(("value", Value::Double(value))) } else { None };
     let series = series.into_iter().map(|(labels, value)| {

@@ -235,17 +235,17 @@ async fn send_request(call: &Call, dir: &Path, changed: bool) -> Result<CallSucc
     let what = request_label(call, &url);
     let limit = deadline::effect_time_remaining()
         .map_or(DEFAULT_REQUEST_TIMEOUT, |left| left.saturating_sub(DEADLINE_MARGIN));
-    let told = |silence: http::RequestFailure| silence.to_failure(&what);
+    let to_failure = |silence: http::RequestFailure| silence.to_failure(&what);
     let client = if let Some(files) = tls_arguments(call, dir, &url)? {
         let client = http::client(TrustedCas::Files(&files), limit).await;
         client.map_err(|unusable| invalid_argument(format!("{what}: {}", unusable.detail)))?
     } else {
         let trust = TrustedCas::for_urls([&String::from(url.clone())]);
-        http::client(trust, limit).await.map_err(told)?
+        http::client(trust, limit).await.map_err(to_failure)?
     };
     let request = add_headers_and_body(client.request(method, url), call, dir).await?;
     let (code, body) =
-        http::fetch_status_and_body(request, RESPONSE_BYTES_KEPT_MAX).await.map_err(told)?;
+        http::fetch_status_and_body(request, RESPONSE_BYTES_KEPT_MAX).await.map_err(to_failure)?;
     interpret_response(call, code, &body, changed)
 }
 
@@ -329,7 +329,7 @@ mod tests {
         let (parts, body) = asked.into_parts();
         let body = axum::body::to_bytes(body, 100).await.unwrap();
         let header = |name| str::from_utf8(parts.headers.get(name)?.as_bytes()).ok();
-        let said = format!(
+        let summary = format!(
             "{} {} {:?} {:?} {}",
             parts.method,
             parts.uri,
@@ -342,7 +342,7 @@ mod tests {
             "/busy" => (StatusCode::SERVICE_UNAVAILABLE, "later").into_response(),
             "/hangs" => futures::future::pending().await,
             "/long" => "x".repeat(2 * RESPONSE_BYTES_KEPT_MAX).into_response(),
-            _ => said.into_response(),
+            _ => summary.into_response(),
         }
     }
 
@@ -389,8 +389,8 @@ mod tests {
         );
         let done = run_call(&call, GENEROUS_TIMEOUT).await.unwrap();
         let body = done.output.get("body").and_then(Value::as_str).unwrap();
-        let told = "POST /hook?a=1&node=n1%26all%3Dyes%3B+%24%28id%29 Some(\"r1\") Some(\"Bearer s3cret\") {}";
-        assert_eq!((body, done.changed), (told, true));
+        let expected = "POST /hook?a=1&node=n1%26all%3Dyes%3B+%24%28id%29 Some(\"r1\") Some(\"Bearer s3cret\") {}";
+        assert_eq!((body, done.changed), (expected, true));
         let shown = create_target(sample_cluster().into()).commands(&call).remove(0).text;
         assert!(shown.contains("n1%26all") && !shown.contains("s3cret"), "{shown}");
     }

@@ -57,23 +57,23 @@ pub(super) fn create_silence_action() -> Action {
 }
 
 async fn create_silence(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let told =
+    let result =
         |field, text: String, changed| Ok(CallSuccess::new([(field, Value::str(text))], changed));
     let Some(manager) = &on.cluster.alertmanager else {
-        return told("why_not", "the cluster has no Alertmanager configured".into(), false);
+        return result("why_not", "the cluster has no Alertmanager configured".into(), false);
     };
     if !has_label_matchers(on) {
         let why =
             "the cluster has no `match`, so the silence would also cover other clusters' alerts";
-        return told("why_not", why.into(), false);
+        return result("why_not", why.into(), false);
     }
     let Some(wanted) = desired_silence(on) else {
-        return told("why_not", "none of these alerts may be silenced".into(), false);
+        return result("why_not", "none of these alerts may be silenced".into(), false);
     };
     match with_alertmanager_timeout(on, upsert_silence(manager, on.call, &wanted)).await {
-        Ok(id) => told("id", id, true),
+        Ok(id) => result("id", id, true),
         // The silence may exist despite the error. Report a change, so that it is expired later.
-        Err(why) => told("why_not", why, true),
+        Err(why) => result("why_not", why, true),
     }
 }
 
@@ -123,7 +123,7 @@ fn has_label_matchers(on: ActionContext<'_>) -> bool {
 fn alert_name_regex(call: &Call) -> Option<String> {
     let names = call.args.get("alerts")?.as_list()?.iter().filter_map(Value::as_str);
     let names = names.filter(|name| !name.is_empty() && !name.starts_with(OWN_ALERT_PREFIX));
-    names.map(regex::escape).reduce(|all, one| format!("{all}|{one}"))
+    names.map(regex::escape).reduce(|all, name| format!("{all}|{name}"))
 }
 
 fn silence_duration(call: &Call) -> Duration {
@@ -191,8 +191,11 @@ async fn active_silences_of_run(
     let (all, mark) =
         (call_alertmanager(at, Method::GET, "silences", None).await?, comment_prefix(call));
     let all = all.as_array().ok_or("cannot parse Alertmanager's list of silences")?.iter();
-    let ours = all.filter(|one| one["createdBy"] == AUTHOR && one["status"]["state"] != "expired");
-    let found = ours.filter_map(|one| Some((one["id"].as_str()?, one["comment"].as_str()?)));
+    let ours = all.filter(|silence| {
+        silence["createdBy"] == AUTHOR && silence["status"]["state"] != "expired"
+    });
+    let found =
+        ours.filter_map(|silence| Some((silence["id"].as_str()?, silence["comment"].as_str()?)));
     let found = found.filter(|(_, comment)| comment.starts_with(&mark));
     Ok(found.map(|(id, comment)| (id.to_owned(), comment.to_owned())).collect())
 }
@@ -203,9 +206,11 @@ async fn first_responsive_instance(set: &Endpoint) -> Result<Endpoint, String> {
         return Ok(set.clone());
     }
     let each = set.urls().map(|url| {
-        let one = Endpoint { url: url.clone(), ..set.clone() };
+        let instance = Endpoint { url: url.clone(), ..set.clone() };
         Box::pin(async move {
-            call_alertmanager(&one, Method::GET, "status", None).await.map(|_| one.clone())
+            call_alertmanager(&instance, Method::GET, "status", None)
+                .await
+                .map(|_| instance.clone())
         })
     });
     Ok(futures::future::select_ok(each).await?.0)

@@ -49,12 +49,12 @@ pub async fn serve(
 ) -> io::Result<()> {
     to.write_all(MAGIC).await?;
     frame::write(&mut to, &MessageFromAgent::Hello(hello_message())).await?;
-    let (say, said) = mpsc::unbounded_channel();
+    let (sender, outgoing) = mpsc::unbounded_channel();
     let (known, asked) = (BTreeMap::new(), BTreeMap::new());
-    let mut agent = AgentConnectionState { allowed, say, known, answers: JoinSet::new(), asked };
+    let mut agent = AgentConnectionState { allowed, sender, known, answers: JoinSet::new(), asked };
     let result = tokio::select! {
         () = agent.receive_messages(from) => Ok(()),
-        result = send_replies(said, to) => result,
+        result = send_replies(outgoing, to) => result,
     };
     agent.cancel_and_wait().await;
     result
@@ -76,7 +76,7 @@ fn hello_message() -> Hello {
 struct AgentConnectionState {
     allowed: Arc<HostLimitsLoader>,
     /// The queue of messages to the server.
-    say: mpsc::UnboundedSender<MessageFromAgent>,
+    sender: mpsc::UnboundedSender<MessageFromAgent>,
     /// The configuration that the server sent for each cluster, by name, or why the agent refused it.
     known: BTreeMap<String, Result<LoadedAgentCluster, Failure>>,
     /// The tasks that handle requests.
@@ -88,14 +88,15 @@ struct AgentConnectionState {
 impl AgentConnectionState {
     /// Handles messages until the server disconnects or is silent for too long.
     async fn receive_messages(&mut self, mut from: impl AsyncRead + Unpin) {
-        let mut heard = Instant::now();
-        while let Ok(Ok(Some(told))) = timeout(HEARTBEAT_TIMEOUT, frame::read(&mut from)).await {
+        let mut last_received = Instant::now();
+        while let Ok(Ok(Some(incoming))) = timeout(HEARTBEAT_TIMEOUT, frame::read(&mut from)).await
+        {
             // If this process was suspended, buffered messages are read before the timeout fires. The server has given
             // up on those requests by now, so disconnect instead of running them.
-            if std::mem::replace(&mut heard, Instant::now()).elapsed() > HEARTBEAT_TIMEOUT {
+            if std::mem::replace(&mut last_received, Instant::now()).elapsed() > HEARTBEAT_TIMEOUT {
                 return;
             }
-            match told {
+            match incoming {
                 MessageToAgent::Briefing(briefing) => {
                     let name = briefing.name().to_string();
                     let known = LoadedAgentCluster::from_config(*briefing);
@@ -116,7 +117,7 @@ impl AgentConnectionState {
     }
 
     fn start_request(&mut self, ask: AgentRequestFrame) {
-        let (id, say) = (ask.id, self.say.clone());
+        let (id, sender) = (ask.id, self.sender.clone());
         let known = self.known.get(&ask.cluster).cloned().unwrap_or_else(|| {
             let message =
                 format!("the agent has received no configuration for cluster {}", ask.cluster);
@@ -124,7 +125,7 @@ impl AgentConnectionState {
         });
         let known = match known {
             Ok(known) => known,
-            Err(failure) => return drop(say.send(MessageFromAgent::Answer(id, Err(failure)))),
+            Err(failure) => return drop(sender.send(MessageFromAgent::Answer(id, Err(failure)))),
         };
         let cancelled = CancellationToken::new();
         self.asked.insert(id, cancelled.clone());
@@ -135,14 +136,14 @@ impl AgentConnectionState {
                 // last as long as the server runs.
                 let limits = allowed()?;
                 let work = Box::pin(handle_request(&known, limits.as_ref(), ask, cancelled.clone()));
-                progress::with_progress_reports(work, |bytes| drop(say.send(MessageFromAgent::Progress(id, bytes)))).await
+                progress::with_progress_reports(work, |bytes| drop(sender.send(MessageFromAgent::Progress(id, bytes)))).await
             });
             let answer = answer.catch_unwind().await.unwrap_or_else(|_| {
                 let broke = "the agent panicked (a bug in quorate); work that it started may still be running";
                 Err(Failure { still_running: true, ..Failure::new(ErrorKind::Other, broke) })
             });
             cancelled.cancel(); // Lets `receive_messages` drop the request from `asked`.
-            drop(say.send(MessageFromAgent::Answer(id, answer)));
+            drop(sender.send(MessageFromAgent::Answer(id, answer)));
         });
     }
 
@@ -158,12 +159,13 @@ impl AgentConnectionState {
 
 /// Sends replies, and heartbeats while idle.
 async fn send_replies(
-    mut said: mpsc::UnboundedReceiver<MessageFromAgent>,
+    mut outgoing: mpsc::UnboundedReceiver<MessageFromAgent>,
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
     loop {
-        let next =
-            timeout(HEARTBEAT_INTERVAL, said.recv()).await.unwrap_or(Some(MessageFromAgent::Beat));
+        let next = timeout(HEARTBEAT_INTERVAL, outgoing.recv())
+            .await
+            .unwrap_or(Some(MessageFromAgent::Beat));
         let Some(next) = next else { return Ok(()) };
         frame::write(&mut to, &next).await?;
     }

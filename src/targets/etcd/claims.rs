@@ -89,22 +89,22 @@ impl HostRequest for ClaimRequest {
             ClaimOperation::Take(claim) | ClaimOperation::Renew(claim) => claim.run,
             ClaimOperation::GiveBack(run) => *run,
         };
-        let places = MemberRunPaths::new(cluster, member, run);
+        let paths = MemberRunPaths::new(cluster, member, run);
         let done = blocking_read_with_timeout(&member.data_dir, limit, move |given_up| match self
             .work
         {
-            ClaimOperation::Read => claim::read(&places).map(ClaimResponse::Claim),
+            ClaimOperation::Read => claim::read(&paths).map(ClaimResponse::Claim),
             ClaimOperation::Take(own) => {
-                let taken = claim::acquire(&places, &own)?;
+                let taken = claim::acquire(&paths, &own)?;
                 if taken == ClaimOutcome::Anew && given_up.load(Ordering::Relaxed) {
-                    claim::release(&places, run)?; // The request has timed out, so its run may have ended.
+                    claim::release(&paths, run)?; // The request has timed out, so its run may have ended.
                 }
                 Ok(ClaimResponse::Taken(taken))
             }
             ClaimOperation::Renew(own) => {
-                claim::renew(&places, &own).map(|()| ClaimResponse::Given(false))
+                claim::renew(&paths, &own).map(|()| ClaimResponse::Given(false))
             }
-            ClaimOperation::GiveBack(run) => claim::release(&places, run).map(ClaimResponse::Given),
+            ClaimOperation::GiveBack(run) => claim::release(&paths, run).map(ClaimResponse::Given),
         });
         // Run detached, so that a hung disk on this member cannot block the repair. The claim files on the other
         // members still keep other runs out.
@@ -136,9 +136,9 @@ pub(super) async fn read_with_host_timeouts(
             tokio::time::timeout(cluster.probe_timeout, Box::pin(lease::read_claim(cluster)));
         return read.await.ok().flatten().into_iter().collect();
     }
-    let asked = cluster.etcd.members.iter().map(|one| {
-        let about = ClaimRequest { member: one.name.clone(), work: ClaimOperation::Read };
-        request_on_host(cluster, &one.host, about, limit(&one.host))
+    let asked = cluster.etcd.members.iter().map(|member| {
+        let about = ClaimRequest { member: member.name.clone(), work: ClaimOperation::Read };
+        request_on_host(cluster, &member.host, about, limit(&member.host))
     });
     let mut all: Vec<Claim> = Vec::new();
     for found in join_all(asked).await.into_iter().flatten() {
@@ -171,10 +171,10 @@ pub(crate) async fn acquire_on_all_members(
         return lease::acquire_claim(cluster, call, &new_claim(run)).await.map(|()| true);
     }
     let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
-    members.sort_by(|one, other| one.peer.cmp(&other.peer));
+    members.sort_by(|a, b| a.peer.cmp(&b.peer));
     let given_up = call.args.get("given_up").and_then(Value::as_list).unwrap_or_default();
     let is_given_up =
-        |member: &Member| given_up.iter().any(|one| one.as_str() == Some(member.name.as_str()));
+        |member: &Member| given_up.iter().any(|name| name.as_str() == Some(member.name.as_str()));
     let (mut new, mut silent, mut stands, mut untold) = (Vec::new(), Vec::new(), false, None);
     for member in members {
         match acquire_on_member(cluster, member, call).await {
@@ -226,9 +226,8 @@ pub(crate) fn claim_file_locations(cluster: &Cluster, run: RunId) -> Vec<String>
     if cluster.hosting.is_some() {
         return vec![lease::lease_display_name(cluster)];
     }
-    let places =
-        cluster.etcd.members.iter().map(|member| MemberRunPaths::new(cluster, member, run));
-    places.map(|places| claim::claim_file_path(&places).display().to_string()).collect()
+    let paths = cluster.etcd.members.iter().map(|member| MemberRunPaths::new(cluster, member, run));
+    paths.map(|paths| claim::claim_file_path(&paths).display().to_string()).collect()
 }
 
 /// Renews a run's claim, to show that the run is still active.

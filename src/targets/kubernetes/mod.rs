@@ -121,8 +121,9 @@ impl KubernetesTarget {
         let leases =
             async { if leases { Some(self.probe_leases(&ways, now).await) } else { None } };
         let (servers, mut nodes, leases) = join3(servers, nodes, leases).await;
-        let is_ready =
-            |one: &ApiServerProbe| one.ready.value().is_some_and(|said| said.failing.is_empty());
+        let is_ready = |server: &ApiServerProbe| {
+            server.ready.value().is_some_and(|readiness| readiness.failing.is_empty())
+        };
         if !is_ready(&servers[self.access.current_server_index(&ways)])
             && servers.iter().any(is_ready)
         {

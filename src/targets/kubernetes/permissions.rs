@@ -185,7 +185,7 @@ pub async fn review_permissions(
     let (server, installed) = get_from_any_server(cluster, "/apis").await.ok()?;
     let is_installed = |group: &str| {
         let mut groups = installed["groups"].as_array().into_iter().flatten();
-        group.is_empty() || groups.any(|one| one["name"] == group)
+        group.is_empty() || groups.any(|entry| entry["name"] == group)
     };
     // A permission for one named object, such as kured's DaemonSet, is checked when the object is used.
     let needed = needed.iter().filter(|verbs| verbs.name.is_none() && is_installed(verbs.group));

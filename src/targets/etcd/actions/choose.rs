@@ -212,9 +212,12 @@ async fn candidate_hashes(
     ground: ComparisonPoint,
 ) -> Result<BTreeMap<MemberName, i64>, (MemberName, Failure)> {
     let mut hashes = BTreeMap::new();
-    for one in choose::remaining_candidates(all) {
-        let hash = Box::pin(candidate_hash(cluster, call, one, ground)).await;
-        hashes.insert(one.member.clone(), hash.map_err(|failure| (one.member.clone(), failure))?);
+    for candidate in choose::remaining_candidates(all) {
+        let hash = Box::pin(candidate_hash(cluster, call, candidate, ground)).await;
+        hashes.insert(
+            candidate.member.clone(),
+            hash.map_err(|failure| (candidate.member.clone(), failure))?,
+        );
     }
     Ok(hashes)
 }
@@ -222,18 +225,21 @@ async fn candidate_hashes(
 async fn candidate_hash(
     cluster: &Cluster,
     call: &Call,
-    one: &SurvivorCandidate,
+    candidate: &SurvivorCandidate,
     ground: ComparisonPoint,
 ) -> Result<i64, Failure> {
     let ComparisonPoint { at, compacted } = ground;
-    if (one.revision, one.compact_revision) == (at, compacted) {
-        return Ok(one.hash_kv);
+    if (candidate.revision, candidate.compact_revision) == (at, compacted) {
+        return Ok(candidate.hash_kv);
     }
-    let member = cluster.member(one.member.as_str()).ok_or_else(|| {
-        Failure::new(ErrorKind::Invalid, format!("member {} is not in the inventory", one.member))
+    let member = cluster.member(candidate.member.as_str()).ok_or_else(|| {
+        Failure::new(
+            ErrorKind::Invalid,
+            format!("member {} is not in the inventory", candidate.member),
+        )
     })?;
-    if !one.scratch
-        && one.compact_revision == compacted
+    if !candidate.scratch
+        && candidate.compact_revision == compacted
         && let Ok(mut api) = EtcdConnection::connect(&cluster.etcd, &member.client, false, RAFT_CALL_TIMEOUT).await
         && let Ok(status) = api.status().await
         && let Ok((hash, is)) = api.hash_kv(at, &status).await
@@ -243,7 +249,7 @@ async fn candidate_hash(
     {
         return Ok(hash);
     }
-    let (name, run, snapshot) = (member.name.clone(), call.run, one.snapshot.as_str().into());
+    let (name, run, snapshot) = (member.name.clone(), call.run, candidate.snapshot.as_str().into());
     let question = HashSnapshot { member: name, run, snapshot, ground };
     request_on_host(cluster, &member.host, question, DATA_DIR_TIMEOUT).await
 }
@@ -268,8 +274,8 @@ impl HostRequest for HashSnapshot {
 
     async fn execute_locally(self, cluster: &Cluster, _: Duration) -> Result<i64, Failure> {
         let member = find_member(cluster, &self.member)?;
-        let places = MemberRunPaths::new(cluster, member, self.run);
-        hash_of_snapshot(cluster, member, &places, &self.snapshot, self.ground).await
+        let paths = MemberRunPaths::new(cluster, member, self.run);
+        hash_of_snapshot(cluster, member, &paths, &self.snapshot, self.ground).await
     }
 }
 
@@ -277,12 +283,12 @@ impl HostRequest for HashSnapshot {
 async fn hash_of_snapshot(
     cluster: &Cluster,
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     snapshot: &Path,
     ground: ComparisonPoint,
 ) -> Result<i64, Failure> {
-    restore::ensure_own_snapshot(places, snapshot).await?;
-    let dir = places.backup_dir().join("hash");
+    restore::ensure_own_snapshot(paths, snapshot).await?;
+    let dir = paths.backup_dir().join("hash");
     let copy = scratch::copy_for_hashing(&dir, member.name.as_str());
     copy.stop_process().await?;
     let lock = copy.lock().await?;
@@ -324,7 +330,7 @@ pub(super) async fn hash_of_copy(
     ComparisonPoint { at, compacted }: ComparisonPoint,
 ) -> Result<i64, Failure> {
     let what = format!("hashing the snapshot of {}", copy.name);
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     for _ in 0..2 {
         let own = lock.try_clone().map_err(|error| io_failure("locking", &copy.lock, &error))?;
         let started = copy.start_until_dropped(cluster, own).await?;

@@ -88,10 +88,10 @@ pub fn reject_force_new_cluster_flag(call: &Call, runs: Option<String>) -> Resul
 }
 
 /// The equivalent shell commands, for display.
-pub(super) fn equivalent_commands(cluster: &Cluster, places: &MemberRunPaths) -> Vec<String> {
+pub(super) fn equivalent_commands(cluster: &Cluster, paths: &MemberRunPaths) -> Vec<String> {
     let etcd = cluster.etcd.tools.etcd.display();
-    let data = places.run_dir("new");
-    let copies = places.data_parts("new").into_iter();
+    let data = paths.run_dir("new");
+    let copies = paths.data_parts("new").into_iter();
     let copies =
         copies.map(|part| format!("cp -a {} {}", part.home.display(), part.kept.display()));
     let start = format!("unshare --net {etcd} --force-new-cluster --data-dir={}", data.display());
@@ -99,13 +99,13 @@ pub(super) fn equivalent_commands(cluster: &Cluster, places: &MemberRunPaths) ->
 }
 
 /// Describes the copy of the member's data, to be started with or without `--force-new-cluster`.
-fn member_copy_spec(places: &MemberRunPaths, name: &str, force: bool) -> ScratchCopy {
+fn member_copy_spec(paths: &MemberRunPaths, name: &str, force: bool) -> ScratchCopy {
     ScratchCopy {
         name: name.into(),
-        data: places.run_dir("new"),
-        wal: places.separate_wal_in_run_dir("new"),
-        log: places.backup_dir().join(if force { "force.log" } else { "forced.log" }),
-        lock: places.backup_dir().join("force.lock"),
+        data: paths.run_dir("new"),
+        wal: paths.separate_wal_in_run_dir("new"),
+        log: paths.backup_dir().join(if force { "force.log" } else { "forced.log" }),
+        lock: paths.backup_dir().join("force.lock"),
         force,
         company: None,
     }
@@ -113,21 +113,21 @@ fn member_copy_spec(places: &MemberRunPaths, name: &str, force: bool) -> Scratch
 
 /// Stops a copy that an earlier attempt left running. Returns whether there was one.
 pub(super) async fn stop_leftover_copy(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     name: &str,
 ) -> Result<bool, Failure> {
-    member_copy_spec(places, name, true).stop_process().await
+    member_copy_spec(paths, name, true).stop_process().await
 }
 
 /// Builds a single-member cluster from the member's data in the run's empty `new` directory. Returns its member ID,
 /// cluster ID and revision. Fails if that revision is below `held`, the revision read from the member earlier.
 pub(super) async fn build_single_member_cluster(
     on: ActionContext<'_>,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     held: i64,
 ) -> Result<(EtcdId, EtcdId, i64), Failure> {
     let (cluster, name) = (on.cluster, on.member()?.name.as_str());
-    let at = places.clone();
+    let at = paths.clone();
     if run_blocking(move |stop| database::is_ahead_of_wal(&at, stop)).await?
         && etcdutl::has_force_new_cluster_bugs(cluster).await?
     {
@@ -137,11 +137,11 @@ pub(super) async fn build_single_member_cluster(
         );
         return Err(Failure::new(ErrorKind::RefusedByGuard, message));
     }
-    let parts = places.data_parts("new");
+    let parts = paths.data_parts("new");
     run_blocking(move |stop| copy_data_parts(&parts, stop)).await?;
-    let (first, _) = start_and_inspect_copy(cluster, &member_copy_spec(places, name, true)).await?;
+    let (first, _) = start_and_inspect_copy(cluster, &member_copy_spec(paths, name, true)).await?;
     let (status, members) =
-        start_and_inspect_copy(cluster, &member_copy_spec(places, name, false)).await?;
+        start_and_inspect_copy(cluster, &member_copy_spec(paths, name, false)).await?;
     let others = members.iter().filter(|listed| listed.id != status.member_id);
     let others: Vec<&str> = others.map(|listed| listed.name.as_str()).collect();
     if !others.is_empty() {
@@ -195,7 +195,7 @@ async fn start_and_inspect_copy(
             EtcdConnection::connect(&cluster.etcd, &endpoint, true, RAFT_CALL_TIMEOUT).await?;
         api.linearizable_members().await
     };
-    let members = members.await.map_err(|trouble| trouble.to_failure(&what));
+    let members = members.await.map_err(|error| error.to_failure(&what));
     copy.stop_process().await?;
     Ok((status, members?))
 }
@@ -221,11 +221,11 @@ mod tests {
             fs::create_dir_all(dir.path().join("m1/data/member/snap")).unwrap();
             fs::write(dir.path().join("m1/data/member/snap/db"), "db").unwrap();
             let run = RunId(uuid::Uuid::nil());
-            let places = MemberRunPaths::new(&cluster, &cluster.etcd.members[0], run);
-            copy_data_parts(&places.data_parts("new"), &AtomicBool::new(false)).unwrap();
+            let paths = MemberRunPaths::new(&cluster, &cluster.etcd.members[0], run);
+            copy_data_parts(&paths.data_parts("new"), &AtomicBool::new(false)).unwrap();
             let copied = |path: &Path| fs::read_to_string(path).unwrap();
-            assert_eq!(copied(&places.run_dir("new").join("member/snap/db")), "db");
-            assert_eq!(copied(&places.wal_in_run_dir("new").join("0.wal")), "log");
+            assert_eq!(copied(&paths.run_dir("new").join("member/snap/db")), "db");
+            assert_eq!(copied(&paths.wal_in_run_dir("new").join("0.wal")), "log");
         }
     }
 }

@@ -68,7 +68,7 @@ async fn probe_add_learner_effect(
     let own = on.member()?;
     let list = ClusterMemberList::read(on).await?;
     let is_added =
-        |one: &&ListedMember| one.learner && list.names.name_or_peer_url(one) == own.name;
+        |listed: &&ListedMember| listed.learner && list.names.name_or_peer_url(listed) == own.name;
     if let Some(added) = list.members.iter().find(is_added) {
         learner::await_learner_listed(on.cluster, &list.names, &list.members, added.id).await;
     }
@@ -171,11 +171,11 @@ async fn probe_remove_member_effect(
 /// Connects to the leader or a voter. Also registers the URLs in the call's `peers` argument, so that the member being
 /// changed is recognised in etcd's member list even if the inventory has different URLs for it.
 async fn choose_endpoint(on: ActionContext<'_>) -> Result<ChosenEndpoint, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
     if let Ok(own) = on.member() {
-        voice.names.add_peer_urls(&own.name, &peer_urls_for(on, own));
+        endpoint.names.add_peer_urls(&own.name, &peer_urls_for(on, own));
     }
-    Ok(voice)
+    Ok(endpoint)
 }
 
 /// A cluster's member list. It was read linearizably, unless it only serves to confirm a promotion.
@@ -188,9 +188,9 @@ struct ClusterMemberList {
 
 impl ClusterMemberList {
     async fn read(on: ActionContext<'_>) -> Result<Self, Failure> {
-        let mut voice = choose_endpoint(on).await?;
-        let members = voice.members().await?;
-        Ok(Self { cluster_id: voice.status.cluster_id, members, names: voice.names })
+        let mut endpoint = choose_endpoint(on).await?;
+        let members = endpoint.members().await?;
+        Ok(Self { cluster_id: endpoint.status.cluster_id, members, names: endpoint.names })
     }
 
     async fn read_for_promotion(on: ActionContext<'_>, id: EtcdId) -> Result<Self, Failure> {
@@ -245,7 +245,7 @@ impl ClusterMemberList {
     fn probe_change(
         &self,
         before: &Value,
-        told: impl FnOnce() -> InterruptedCallStatus,
+        probe: impl FnOnce() -> InterruptedCallStatus,
     ) -> InterruptedCallStatus {
         let meant = before.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse);
         match meant.filter(|meant| *meant != self.cluster_id) {
@@ -253,7 +253,7 @@ impl ClusterMemberList {
                 "cluster {} responded, but the change was sent to cluster {meant}",
                 self.cluster_id
             )),
-            None => told(),
+            None => probe(),
         }
     }
 }
@@ -311,7 +311,7 @@ fn was_learner(before: &Value) -> bool {
 
 /// The result of promoting `id`. `members` may predate the promotion, so `id` counts as a voter whatever it says.
 fn promote_output(id: EtcdId, members: &[ListedMember], changed: bool) -> CallSuccess {
-    let voters = members.iter().map(|one| i64::from(!one.learner || one.id == id)).sum();
+    let voters = members.iter().map(|listed| i64::from(!listed.learner || listed.id == id)).sum();
     CallSuccess::new([("voters", Value::Int(voters))], changed)
 }
 
@@ -355,38 +355,38 @@ fn add_learner_output(
 
 async fn add_learner(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let own = on.member()?;
-    let mut voice = choose_endpoint(on).await?;
-    learner::await_cluster_version(on.cluster, &voice.name).await;
-    let there = voice.members().await?;
+    let mut endpoint = choose_endpoint(on).await?;
+    learner::await_cluster_version(on.cluster, &endpoint.name).await;
+    let there = endpoint.members().await?;
     if let Some(found) =
-        there.iter().find(|listed| voice.names.name_or_peer_url(listed) == own.name)
+        there.iter().find(|listed| endpoint.names.name_or_peer_url(listed) == own.name)
     {
         if !found.learner {
             let message =
                 format!("{} is already a voter (ID {}). Remove it first", own.name, found.id);
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
-        learner::await_learner_listed(on.cluster, &voice.names, &there, found.id).await;
+        learner::await_learner_listed(on.cluster, &endpoint.names, &there, found.id).await;
         // A learner that never started blocks all later adds. Report a change, so that rollback removes it even if this
         // run did not add it.
-        return Ok(add_learner_output(&voice.names, found.id, &there, found.name.is_empty()));
+        return Ok(add_learner_output(&endpoint.names, found.id, &there, found.name.is_empty()));
     }
     let what = format!("adding {} as a learner", own.name);
     let options = Some(MemberAddOptions::new().with_is_learner());
     let answer = call_with_timeout(
         RAFT_CALL_TIMEOUT,
-        voice.api.client().member_add(peer_urls_for(on, own), options),
+        endpoint.api.client().member_add(peer_urls_for(on, own), options),
     )
     .await;
     let answer =
-        answer.map_err(|trouble| add_learner_failure(&what, &voice.names, &there, &trouble))?;
+        answer.map_err(|error| add_learner_failure(&what, &endpoint.names, &there, &error))?;
     let id = answer.member().map(|member| EtcdId(member.id()));
     let id = id.ok_or_else(|| {
         Failure::new(ErrorKind::Other, format!("{what}: etcd's response contains no member"))
     })?;
     let members: Vec<ListedMember> = answer.member_list().iter().map(to_listed_member).collect();
-    learner::await_learner_listed(on.cluster, &voice.names, &members, id).await;
-    Ok(add_learner_output(&voice.names, id, &members, true))
+    learner::await_learner_listed(on.cluster, &endpoint.names, &members, id).await;
+    Ok(add_learner_output(&endpoint.names, id, &members, true))
 }
 
 /// Explains a failure to add a learner, naming any other learner that blocks it. A run adds one learner at a time, so
@@ -395,9 +395,9 @@ fn add_learner_failure(
     what: &str,
     names: &MemberNameResolver,
     there: &[ListedMember],
-    trouble: &EtcdCallError,
+    error: &EtcdCallError,
 ) -> Failure {
-    let failure = trouble.to_failure(what);
+    let failure = error.to_failure(what);
     // etcd derives a new member's ID from its peer URLs and the current second, and reports the ID of a removed member
     // as "not found". A retry in the next second gets another ID.
     if failure.kind == ErrorKind::NotFound {
@@ -425,31 +425,30 @@ async fn promote(
     id: EtcdId,
     before: &Value,
 ) -> Result<CallSuccess, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
     let what = format!("promoting {id}");
-    let there = voice.members().await?;
+    let there = endpoint.members().await?;
     if let Some(learner) = there.iter().find(|listed| listed.id == id && listed.learner) {
-        learner::ensure_promotable(on, &mut voice, learner, &what).await?;
+        learner::ensure_promotable(on, &mut endpoint, learner, &what).await?;
     }
-    match call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().member_promote(id.0)).await {
+    match call_with_timeout(RAFT_CALL_TIMEOUT, endpoint.api.client().member_promote(id.0)).await {
         Ok(_) => Ok(promote_output(id, &there, true)),
-        Err(trouble)
-            if trouble.kind == ErrorKind::Conflict
-                && trouble.detail.contains(NOT_LEARNER_MESSAGE) =>
+        Err(error)
+            if error.kind == ErrorKind::Conflict && error.detail.contains(NOT_LEARNER_MESSAGE) =>
         {
             // An earlier attempt may have succeeded after its timeout. Confirm that with a linearizable list.
-            let now = voice.members().await?;
+            let now = endpoint.members().await?;
             let votes = now.iter().any(|listed| listed.id == id && !listed.learner);
             votes
                 .then(|| promote_output(id, &now, was_learner(before)))
-                .ok_or_else(|| trouble.to_failure(&what))
+                .ok_or_else(|| error.to_failure(&what))
         }
-        Err(trouble) if trouble.kind == ErrorKind::NotFound => {
-            let failure = trouble.to_failure(&what);
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            let failure = error.to_failure(&what);
             let message = format!("{}: someone else removed the learner", failure.message);
             Err(Failure { message, ..failure })
         }
-        Err(trouble) => Err(trouble.to_failure(&what)),
+        Err(error) => Err(error.to_failure(&what)),
     }
 }
 
@@ -457,20 +456,20 @@ async fn remove(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
     let id = member_id_from_call(call)?;
     let what = format!("removing {id}");
-    let mut voice = connect_to_leader_or_voter(cluster, call).await?;
-    let there = voice.members().await?;
+    let mut endpoint = connect_to_leader_or_voter(cluster, call).await?;
+    let there = endpoint.members().await?;
     let Some(found) = there.iter().find(|listed| listed.id == id) else {
         return Ok(done_without_output(false));
     };
     if !found.learner {
-        if call.text("live") == Some("refuse") && follows_leader(on, &voice, found).await {
+        if call.text("live") == Some("refuse") && follows_leader(on, &endpoint, found).await {
             let message = format!(
                 "{} is following the leader again, so it was not removed",
-                voice.names.name_or_peer_url(found)
+                endpoint.names.name_or_peer_url(found)
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
         }
-        let live = live_voters(cluster, &voice, &there).await;
+        let live = live_voters(cluster, &endpoint, &there).await;
         let voters = there.iter().filter(|listed| !listed.learner).count();
         if !removal_keeps_quorum(voters, live.len(), live.contains(&id)) {
             let message =
@@ -478,10 +477,10 @@ async fn remove(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
     }
-    match call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().member_remove(id.0)).await {
+    match call_with_timeout(RAFT_CALL_TIMEOUT, endpoint.api.client().member_remove(id.0)).await {
         Ok(_) => Ok(done_without_output(true)),
         Err(EtcdCallError { kind: ErrorKind::NotFound, .. }) => Ok(done_without_output(false)),
-        Err(trouble) => Err(trouble.to_failure(&what)),
+        Err(error) => Err(error.to_failure(&what)),
     }
 }
 
@@ -492,12 +491,12 @@ async fn remove(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 /// are accepted without being asked, which covers a client port that is closed to quorate, and an election in progress.
 async fn follows_leader(
     on: ActionContext<'_>,
-    voice: &ChosenEndpoint,
+    endpoint: &ChosenEndpoint,
     listed: &ListedMember,
 ) -> bool {
     let following = on.call.args.get("following").and_then(Value::as_list).unwrap_or_default();
     following.iter().any(|id| id.as_str().and_then(EtcdId::parse) == Some(listed.id))
-        || is_member_live(on.cluster, voice, listed).await
+        || is_member_live(on.cluster, endpoint, listed).await
 }
 
 /// Whether a voter can be removed safely. The removal needs a live majority of the current voters to commit, and must
@@ -510,12 +509,12 @@ fn removal_keeps_quorum(voters: usize, live: usize, removed_lives: bool) -> bool
 
 async fn live_voters(
     cluster: &Cluster,
-    voice: &ChosenEndpoint,
+    endpoint: &ChosenEndpoint,
     there: &[ListedMember],
 ) -> BTreeSet<EtcdId> {
     let voters = there.iter().filter(|listed| !listed.learner);
     let asked = voters
-        .map(async |listed| is_member_live(cluster, voice, listed).await.then_some(listed.id));
+        .map(async |listed| is_member_live(cluster, endpoint, listed).await.then_some(listed.id));
     join_all(asked).await.into_iter().flatten().collect()
 }
 

@@ -73,12 +73,12 @@ pub(super) fn action() -> Action {
 }
 
 fn commands(on: ActionContext<'_>) -> Vec<String> {
-    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let (Ok(member), Ok(paths)) = (on.member(), on.data_paths()) else { return Vec::new() };
     if is_forced(on) {
-        return force::equivalent_commands(on.cluster, &places);
+        return force::equivalent_commands(on.cluster, &paths);
     }
-    let snapshot = places.snapshot();
-    let (data, wal) = (places.run_dir("new"), places.separate_wal_in_run_dir("new"));
+    let snapshot = paths.snapshot();
+    let (data, wal) = (paths.run_dir("new"), paths.separate_wal_in_run_dir("new"));
     let token = on.call.run.to_string();
     let restore = EtcdutlRestoreParams {
         snapshot: &snapshot,
@@ -142,7 +142,7 @@ impl RestoreInputs {
     pub(super) async fn restore(
         &self,
         cluster: &Cluster,
-        places: &MemberRunPaths,
+        paths: &MemberRunPaths,
         to: &str,
     ) -> Result<RestoredIdentity, Failure> {
         let bump = etcdutl::can_bump_revision(cluster)
@@ -151,13 +151,13 @@ impl RestoreInputs {
             .filter(|bump| *bump > 0);
         // A snapshot that this run has verified is not read again. The restore checks its SHA-256, which detects any
         // damage since then.
-        let paths = places.clone();
-        let verified = run_blocking(move |_| Ok(retention::verified_revision(&paths))).await?;
+        let owned = paths.clone();
+        let verified = run_blocking(move |_| Ok(retention::verified_revision(&owned))).await?;
         let revision = match verified {
             Some(revision) => revision,
             None => etcdutl::snapshot_status(cluster, &self.snapshot).await?.revision,
         };
-        let (data, wal) = (places.run_dir(to), places.separate_wal_in_run_dir(to));
+        let (data, wal) = (paths.run_dir(to), paths.separate_wal_in_run_dir(to));
         let parents: Vec<_> = [&data]
             .into_iter()
             .chain(&wal)
@@ -184,14 +184,14 @@ fn is_forced(on: ActionContext<'_>) -> bool {
 
 /// Fails unless `snapshot` is the one that this run took on this member. No other file may be restored.
 pub(super) async fn ensure_own_snapshot(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     snapshot: &Path,
 ) -> Result<(), Failure> {
-    if snapshot != places.snapshot() {
+    if snapshot != paths.snapshot() {
         let message = format!(
             "{} is not the snapshot that this run took ({})",
             snapshot.display(),
-            places.snapshot().display()
+            paths.snapshot().display()
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
@@ -209,12 +209,12 @@ pub(super) async fn ensure_own_snapshot(
 /// from a backup has no data to begin with.
 async fn clear_restore_destination(
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     to: &str,
 ) -> Result<(), Failure> {
-    let (dir, wal) = (places.run_dir(to), places.separate_wal_in_run_dir(to));
-    let (home, made) = (places.data_dir.join("member"), dir.join("member"));
-    let (own, put_in) = (places.wal_in_run_dir("old"), places.restored_fingerprint_file());
+    let (dir, wal) = (paths.run_dir(to), paths.separate_wal_in_run_dir(to));
+    let (home, made) = (paths.data_dir.join("member"), dir.join("member"));
+    let (own, put_in) = (paths.wal_in_run_dir("old"), paths.restored_fingerprint_file());
     let was_swapped = move || Ok::<_, Failure>(exists(&own)? || exists(&put_in)?);
     if run_blocking(move |_| Ok(!exists(&home)? && exists(&made)? && was_swapped()?)).await? {
         // The data directory is empty, and this run has already begun to swap the restored data in. etcd may have run
@@ -240,27 +240,27 @@ async fn restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
     let member = on.member()?;
     let to = run_dir_from_call(call, "to", &["new"])?;
-    let places = on.data_paths()?;
+    let paths = on.data_paths()?;
     ensure_stopped(member).await?;
     let source = RestoreInputs::from_call(on).await?;
     if is_forced(on) {
         etcdutl::ensure_force_allowed(cluster).await?;
-        force::stop_leftover_copy(&places, member.name.as_str()).await?;
+        force::stop_leftover_copy(&paths, member.name.as_str()).await?;
     }
-    let (dir, wal) = (places.run_dir(to), places.separate_wal_in_run_dir(to));
+    let (dir, wal) = (paths.run_dir(to), paths.separate_wal_in_run_dir(to));
     make_data_dir(member).await?; // A backup may be restored to a new disk.
-    clear_restore_destination(member, &places, to).await?;
+    clear_restore_destination(member, &paths, to).await?;
     let RestoredIdentity(member_id, cluster_id, revision) = if is_forced(on) {
         let held = etcdutl::snapshot_status(cluster, &source.snapshot).await?;
         let (member_id, cluster_id, revision) =
-            force::build_single_member_cluster(on, &places, held.revision).await?;
+            force::build_single_member_cluster(on, &paths, held.revision).await?;
         RestoredIdentity(member_id, cluster_id, revision)
-    } else if let Some(prepared) = prepare::adopt_prepared_restore(&source, &places, to).await? {
+    } else if let Some(prepared) = prepare::adopt_prepared_restore(&source, &paths, to).await? {
         prepared
     } else {
-        source.restore(cluster, &places, to).await?
+        source.restore(cluster, &paths, to).await?
     };
-    let (made, made_wal, home) = (dir.clone(), wal, places.data_dir.clone());
+    let (made, made_wal, home) = (dir.clone(), wal, paths.data_dir.clone());
     run_blocking(move |stop| {
         // Take the file owner from the `member` subdirectory if it exists. The data directory may be a volume's root,
         // owned by root.
@@ -270,7 +270,7 @@ async fn restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             files::copy_ownership_recursively(path, &home)?;
             files::sync_tree(path, stop)?;
         }
-        record_cluster_id(&places, cluster_id)
+        record_cluster_id(&paths, cluster_id)
     })
     .await?;
     let fields = [

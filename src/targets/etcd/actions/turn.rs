@@ -72,7 +72,7 @@ pub fn evaluate_may_start(call: &Call) -> Result<CallSuccess, Failure> {
     let Err(StartRefusal { holder, is_next }) = election.check_safe_to_start(name) else {
         return Ok(done_without_output(false));
     };
-    let (what, way) = match holder {
+    let (what, advice) = match holder {
         Some(holder) if election.running.contains(holder) => (
             format!("writes that may exist only on {holder}"),
             format!(
@@ -97,10 +97,10 @@ pub fn evaluate_may_start(call: &Call) -> Result<CallSuccess, Failure> {
     );
     Err(if is_next {
         let message = format!(
-            "{why}. {name} will be started once the other members have a leader. If they do not elect one: {way}"
+            "{why}. {name} will be started once the other members have a leader. If they do not elect one: {advice}"
         );
         Failure::new(ErrorKind::NotInSync, message)
     } else {
-        Failure::new(ErrorKind::Conflict, format!("{why}. {way}"))
+        Failure::new(ErrorKind::Conflict, format!("{why}. {advice}"))
     })
 }

@@ -61,15 +61,15 @@ pub(super) fn compact_history_action() -> Action {
 }
 
 async fn compact(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("compacting the history");
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("compacting the history");
     let keep = on.call.int("keep").unwrap_or(0).max(0);
-    let revision = voice.api.linearizable_read().await.map_err(failed)?.saturating_sub(keep);
+    let revision = endpoint.api.linearizable_read().await.map_err(failed)?.saturating_sub(keep);
     if revision < 1 {
         return Ok(CallSuccess::new([("revision", Value::Int(0))], false));
     }
-    let changed = compact_at(&mut voice.api, revision).await.map_err(failed)?;
-    wait_for_compaction(&mut voice.api, revision).await.map_err(failed)?;
+    let changed = compact_at(&mut endpoint.api, revision).await.map_err(failed)?;
+    wait_for_compaction(&mut endpoint.api, revision).await.map_err(failed)?;
     Ok(CallSuccess::new([("revision", Value::Int(revision))], changed))
 }
 
@@ -78,8 +78,8 @@ async fn compact_at(api: &mut EtcdConnection, revision: i64) -> Result<bool, Etc
     let options = CompactionOptions::new().with_physical();
     match call_with_timeout(DATA_DIR_TIMEOUT, api.client().compact(revision, Some(options))).await {
         Ok(_) => Ok(true),
-        Err(trouble) if trouble.detail.contains("has been compacted") => Ok(false),
-        Err(trouble) => Err(trouble),
+        Err(error) if error.detail.contains("has been compacted") => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
@@ -122,7 +122,7 @@ pub(super) fn defragment_action() -> Action {
 async fn defragment(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let member = on.member()?;
     let what = format!("defragmenting {}", member.name);
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     let api =
         EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT).await;
     let mut api = api.map_err(failed)?;
@@ -200,9 +200,8 @@ async fn ensure_caught_up(
     let began = Instant::now();
     loop {
         let status = api.status().await;
-        let status = status.map_err(|trouble| {
-            trouble.to_failure(&format!("reading the applied index of {member}"))
-        })?;
+        let status = status
+            .map_err(|error| error.to_failure(&format!("reading the applied index of {member}")))?;
         if status.applied_index >= agreed {
             return Ok(());
         }
@@ -248,15 +247,15 @@ async fn disarm(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     } else {
         AlarmType::Nospace
     };
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("disarming an alarm");
-    let asked = voice.api.client().alarm(AlarmAction::Get, kind, None);
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("disarming an alarm");
+    let asked = endpoint.api.client().alarm(AlarmAction::Get, kind, None);
     let standing = call_with_timeout(RAFT_CALL_TIMEOUT, asked).await.map_err(failed)?;
     for alarm in standing.alarms() {
         // Use the alarm's own member ID, which may belong to a removed member.
         let mut options = AlarmOptions::new();
         options.with_member(alarm.member_id());
-        let disarmed = voice.api.client().alarm(AlarmAction::Deactivate, kind, Some(options));
+        let disarmed = endpoint.api.client().alarm(AlarmAction::Deactivate, kind, Some(options));
         call_with_timeout(RAFT_CALL_TIMEOUT, disarmed).await.map_err(failed)?;
     }
     Ok(done_without_output(!standing.alarms().is_empty()))

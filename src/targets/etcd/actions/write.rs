@@ -30,23 +30,23 @@ pub(super) fn action() -> Action {
 }
 
 async fn try_write(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
     // No key has a version below 0.
     let never = Compare::version(WRITE_TEST_KEY, CompareOp::Less, 0);
     let put = Txn::new().when([never]).and_then([TxnOp::put(WRITE_TEST_KEY, "", None)]);
-    let answer = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().txn(put)).await;
+    let answer = call_with_timeout(RAFT_CALL_TIMEOUT, endpoint.api.client().txn(put)).await;
     match answer {
         Ok(_) => Ok(done_without_output(false)),
-        Err(trouble) if trouble.detail.contains("space exceeded") => {
-            Err(quota_exceeded_failure(voice).await)
+        Err(error) if error.detail.contains("space exceeded") => {
+            Err(quota_exceeded_failure(endpoint).await)
         }
-        Err(trouble) => Err(trouble.to_failure(&format!("test write to {}", voice.name))),
+        Err(error) => Err(error.to_failure(&format!("test write to {}", endpoint.name))),
     }
 }
 
 /// The failure for an exceeded quota, with the database's sizes and advice.
-async fn quota_exceeded_failure(mut voice: ChosenEndpoint) -> Failure {
-    let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().status()).await;
+async fn quota_exceeded_failure(mut endpoint: ChosenEndpoint) -> Failure {
+    let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, endpoint.api.client().status()).await;
     let sizes = sizes.map(|status| {
         let (used, file) = (status.raft_used_db_size(), status.db_size());
         format!(
@@ -58,7 +58,7 @@ async fn quota_exceeded_failure(mut voice: ChosenEndpoint) -> Failure {
     let message = format!(
         "{} rejects all writes because its database exceeds its quota{}. Restart every member with a larger \
          --quota-backend-bytes, or delete unneeded keys, compact and defragment. Then run `etcdctl alarm disarm`",
-        voice.name,
+        endpoint.name,
         sizes.unwrap_or_default()
     );
     Failure::new(ErrorKind::DiskFull, message)

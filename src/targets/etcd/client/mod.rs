@@ -336,7 +336,7 @@ impl EtcdConnection {
     /// Calls `Maintenance.Status`, and logs in if the member requires it, as 3.6 and newer do.
     pub(crate) async fn status_as_user(&mut self) -> Result<MemberStatus, EtcdCallError> {
         match self.status().await {
-            Err(trouble) if self.needs_login(&trouble) && self.sign_in().await.is_ok() => {
+            Err(error) if self.needs_login(&error) && self.sign_in().await.is_ok() => {
                 self.status().await
             }
             status => status,
@@ -349,8 +349,8 @@ impl EtcdConnection {
         &mut self,
         etcd: &Etcd,
     ) -> Result<MemberStatus, EtcdCallError> {
-        let trouble = match self.status().await {
-            Err(trouble) if self.needs_login(&trouble) => trouble,
+        let error = match self.status().await {
+            Err(error) if self.needs_login(&error) => error,
             status => return status,
         };
         let signed_in = match self.sign_in().await {
@@ -359,12 +359,12 @@ impl EtcdConnection {
             }
             signed_in => signed_in.ok(),
         };
-        signed_in.ok_or(trouble)?;
+        signed_in.ok_or(error)?;
         self.status().await
     }
 
-    fn needs_login(&self, trouble: &EtcdCallError) -> bool {
-        trouble.cause == UnknownReadingCause::Auth && self.user.is_some()
+    fn needs_login(&self, error: &EtcdCallError) -> bool {
+        error.cause == UnknownReadingCause::Auth && self.user.is_some()
     }
 
     async fn sign_in_via_other_member(&mut self, etcd: &Etcd) -> Option<()> {
@@ -487,7 +487,7 @@ impl EtcdConnection {
         let options =
             GetOptions::new().with_serializable().with_count_only().with_revision(revision - 1);
         match call_with_timeout(self.limit, self.client.get("\0", Some(options))).await {
-            Err(trouble) if trouble.kind == ErrorKind::Moved => Err(trouble),
+            Err(error) if error.kind == ErrorKind::Moved => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }

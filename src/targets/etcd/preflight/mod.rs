@@ -107,18 +107,18 @@ impl HostRequest for HostPreflightRequest {
             let tools = tools.map(|tools| {
                 format!("etcd {} and etcdutl {}{copies}", tools.etcd.version, tools.etcdutl.version)
             });
-            let tools = tools.map_err(|amiss| amiss.why);
+            let tools = tools.map_err(|problem| problem.why);
             found.push(Finding::new(Capability::Tools, &member.host, tools));
         }
         let each = members.iter().map(async |member| {
             let is_at_rest = self.at_rest.contains(&member.name);
             let left = if is_at_rest { clean_up_leftovers(cluster, member).await } else { None };
-            let told = left.clone().map(|left| (member.name.clone(), left));
-            (member_findings(cluster, member, left, limit).await, told)
+            let removed = left.clone().map(|left| (member.name.clone(), left));
+            (member_findings(cluster, member, left, limit).await, removed)
         });
-        let (each, told): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
+        let (each, removed): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
         found.extend(each.into_iter().flatten());
-        let swept = told.into_iter().flatten().collect();
+        let swept = removed.into_iter().flatten().collect();
         Ok(HostPreflightReport { began, now: now(), found, tools: toolset, swept })
     }
 }
@@ -139,8 +139,8 @@ async fn copy_isolation_note() -> String {
 /// Removes what an earlier run left on a healthy member, and describes it. A member with a run's claim file is skipped:
 /// another quorate server may have just begun a repair, and always writes that file first.
 async fn clean_up_leftovers(cluster: &Cluster, member: &Member) -> Option<String> {
-    let places = MemberRunPaths::new(cluster, member, RunId(uuid::Uuid::nil()));
-    let claim = run_blocking(move |_| claim::read(&places)).await.ok()?;
+    let paths = MemberRunPaths::new(cluster, member, RunId(uuid::Uuid::nil()));
+    let claim = run_blocking(move |_| claim::read(&paths)).await.ok()?;
     if claim.is_some_and(|claim| claim.is_in_force()) {
         return None;
     }
@@ -195,12 +195,12 @@ async fn member_findings(
 ) -> Vec<Finding> {
     let name = &member.name;
     let runs = check_member_service(member, left, limit).await;
-    let places = MemberRunPaths::new(cluster, member, RunId(uuid::Uuid::nil()));
+    let paths = MemberRunPaths::new(cluster, member, RunId(uuid::Uuid::nil()));
     let (dir, backups) = (member.data_dir.clone(), cluster.etcd.backups.dir.clone());
     let factor = cluster.etcd.backups.min_free_factor;
-    let (at, lock) = (dir.clone(), places.lock_file().to_owned());
+    let (at, lock) = (dir.clone(), paths.lock_file().to_owned());
     let looked = files::blocking_read_with_timeout(&dir, limit, move |_| {
-        let state = data::read_data_state(&places)?.state;
+        let state = data::read_data_state(&paths)?.state;
         Ok((state, files::directory_bytes(&at)?))
     });
     let looked = looked.await.map_err(|failure| failure.message);
@@ -269,10 +269,11 @@ pub(crate) async fn run_preflight_checks(
     let (hosts, members, raft, ((prometheus, alertmanager), bucket)) = all;
     let clones =
         if cluster.hosting.is_none() { duplicate_machine_id_findings(cluster) } else { Vec::new() };
-    let due = certificates.iter().filter(|one| one.is_renewal_overdue(now()));
-    let certificates = due.map(|one| {
-        let text = format!("The certificate expires at {}. Renew it.", text::time(one.until));
-        Finding::new(Capability::Certificates, &one.owner, Err(text))
+    let due = certificates.iter().filter(|certificate| certificate.is_renewal_overdue(now()));
+    let certificates = due.map(|certificate| {
+        let text =
+            format!("The certificate expires at {}. Renew it.", text::time(certificate.until));
+        Finding::new(Capability::Certificates, &certificate.owner, Err(text))
     });
     let all =
         hosts.into_iter().flatten().chain(clones).chain(members).chain(raft).chain(certificates);
@@ -310,10 +311,14 @@ fn duplicate_machine_id_findings(cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// A data directory that the inventory names on both of two hosts.
-fn shared_data_dir<'c>(cluster: &'c Cluster, one: &HostName, other: &HostName) -> Option<&'c Path> {
+fn shared_data_dir<'c>(
+    cluster: &'c Cluster,
+    host: &HostName,
+    other: &HostName,
+) -> Option<&'c Path> {
     let members = &cluster.etcd.members;
-    let of_one = members.iter().filter(|member| member.host == *one && one != other);
-    let mut dirs = of_one.map(|member| member.data_dir.as_path());
+    let on_host = members.iter().filter(|member| member.host == *host && host != other);
+    let mut dirs = on_host.map(|member| member.data_dir.as_path());
     dirs.find(|dir| members.iter().any(|member| member.host == *other && member.data_dir == *dir))
 }
 
@@ -373,7 +378,7 @@ pub(crate) async fn host_findings(
     let clock = Finding::new(Capability::Clock, host, clock);
     let mut found = examined.found;
     if let Some(why) = unfit {
-        found.retain(|one| one.capability != Capability::Tools);
+        found.retain(|finding| finding.capability != Capability::Tools);
         found.push(Finding::new(Capability::Tools, host, Err(why)));
     }
     [host_is, clock].into_iter().chain(found).collect()
@@ -427,7 +432,7 @@ async fn read_and_role_findings(cluster: &Cluster) -> Vec<Finding> {
         }
     };
     let may = api.check_root_role().await.map(|()| "all required permissions granted".to_owned());
-    let may = may.map_err(|trouble| format!("{}{ROOT_ROLE_ADVICE}", trouble.detail));
+    let may = may.map_err(|error| format!("{}{ROOT_ROLE_ADVICE}", error.detail));
     let read = Ok(format!("linearizable read succeeded at revision {revision}"));
     vec![
         Finding::new(Capability::Read, &cluster.name, read),
@@ -451,9 +456,9 @@ async fn linearizable_read_via(
     // Use an empty token cache to test the password. A cached token would hide a wrong one until a rebuild invalidates
     // it.
     let read = EtcdTokenCache::default().scope(read);
-    read.await.map_err(|trouble| {
-        let advice = root_role_advice(&trouble.detail);
-        format!("{}: {}{advice}", member.name, trouble.detail)
+    read.await.map_err(|error| {
+        let advice = root_role_advice(&error.detail);
+        format!("{}: {}{advice}", member.name, error.detail)
     })
 }
 

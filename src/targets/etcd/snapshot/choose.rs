@@ -135,14 +135,15 @@ pub fn parse_candidates(
             continue;
         };
         // Recognise outputs by their fields, because playbooks choose the step names.
-        let with = |field| outputs.as_map()?.values().find(|one| one.get(field).is_some());
+        let with = |field| outputs.as_map()?.values().find(|output| output.get(field).is_some());
         let Some(snapshot) = with("hash_kv") else { continue };
-        let mut one = parse_candidate(member, snapshot, with("endpoint"))?;
+        let mut candidate = parse_candidate(member, snapshot, with("endpoint"))?;
         let all = outputs.as_map().into_iter().flat_map(|all| all.values());
-        let mut logs = all.filter(|one| one.get("term").is_some() && one.get("revision").is_none());
-        let last = logs.find_map(|log| log.get("index")?.as_int()).filter(|_| one.scratch);
-        one.committed = last.map(|last| last - one.discarded);
-        found.push(one);
+        let mut logs =
+            all.filter(|output| output.get("term").is_some() && output.get("revision").is_none());
+        let last = logs.find_map(|log| log.get("index")?.as_int()).filter(|_| candidate.scratch);
+        candidate.committed = last.map(|last| last - candidate.discarded);
+        found.push(candidate);
     }
     Ok(found)
 }
@@ -189,27 +190,28 @@ pub fn exclude_ineligible(
     candidates: &mut [SurvivorCandidate],
     seen: &PreOutageState,
 ) -> Result<(), Failure> {
-    for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
-        if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
-            one.why_not =
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.why_not.is_none()) {
+        if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&candidate.member)) {
+            candidate.why_not =
                 Some("the member was not a voter when the cluster last had a leader".into());
-        } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) && !one.named {
-            let advice = one.backup_of.as_ref().map(|of| {
+        } else if seen.cluster_id.is_some_and(|id| id != candidate.cluster_id) && !candidate.named {
+            let advice = candidate.backup_of.as_ref().map(|of| {
                 format!(
                     ". If its backup of {of} predates a rebuild, select that backup with `--set backup=RUN`"
                 )
             });
-            let (id, advice) = (one.cluster_id, advice.unwrap_or_default());
-            one.why_not = Some(format!("the data belongs to another cluster, {id}{advice}"));
-        } else if seen.is_foreign_backup(one) && !one.named {
-            one.why_not = Some(format!(
+            let (id, advice) = (candidate.cluster_id, advice.unwrap_or_default());
+            candidate.why_not = Some(format!("the data belongs to another cluster, {id}{advice}"));
+        } else if seen.is_foreign_backup(candidate) && !candidate.named {
+            candidate.why_not = Some(format!(
                 "its backup of {} is from before the last rebuild or restore, or of a history that nobody has accepted. \
                  Select a backup with `--set backup=RUN`",
-                one.backup_of.as_deref().unwrap_or_default()
+                candidate.backup_of.as_deref().unwrap_or_default()
             ));
         }
     }
-    let mut ids = remaining_candidates(candidates).map(|one| (one.cluster_id, &one.member));
+    let mut ids =
+        remaining_candidates(candidates).map(|candidate| (candidate.cluster_id, &candidate.member));
     let Some((first, a)) = ids.next() else { return Ok(()) };
     match ids.find(|(id, _)| *id != first) {
         Some((other, b)) => Err(refused(&format!(
@@ -230,7 +232,9 @@ pub fn parse_unread_members(
         argument.map(|argument| argument.as_list().unwrap_or(std::slice::from_ref(argument)));
     let all: BTreeMap<_, _> =
         maps.into_iter().flatten().flat_map(|map| member_strings(Some(map))).collect();
-    all.into_iter().filter(|(name, _)| read.iter().all(|one| one.member != *name)).collect()
+    all.into_iter()
+        .filter(|(name, _)| read.iter().all(|candidate| candidate.member != *name))
+        .collect()
 }
 
 fn member_strings(argument: Option<&Value>) -> impl Iterator<Item = (MemberName, String)> {
@@ -242,7 +246,7 @@ fn member_strings(argument: Option<&Value>) -> impl Iterator<Item = (MemberName,
 pub fn remaining_candidates(
     candidates: &[SurvivorCandidate],
 ) -> impl Iterator<Item = &SurvivorCandidate> {
-    candidates.iter().filter(|one| one.why_not.is_none())
+    candidates.iter().filter(|candidate| candidate.why_not.is_none())
 }
 
 /// The point at which candidates are compared: their lowest revision, with a common compaction revision. The same
@@ -256,19 +260,19 @@ pub struct ComparisonPoint {
 /// The comparison point for the remaining candidates, or `None` if there are fewer than two. Excludes any candidate
 /// whose data ends before another's compaction, because the two cannot be compared.
 pub fn choose_comparison_point(candidates: &mut [SurvivorCandidate]) -> Option<ComparisonPoint> {
-    let of = |one: &SurvivorCandidate| (one.compact_revision, one.member.clone());
+    let of = |candidate: &SurvivorCandidate| (candidate.compact_revision, candidate.member.clone());
     let (compacted, by) =
         remaining_candidates(candidates).map(of).max_by_key(|(compacted, _)| *compacted)?;
-    for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
-        if one.revision < compacted {
-            let revision = one.revision;
-            one.why_not = Some(format!(
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.why_not.is_none()) {
+        if candidate.revision < compacted {
+            let revision = candidate.revision;
+            candidate.why_not = Some(format!(
                 "its data ends at revision {revision}, but {by} has compacted up to revision {compacted}, so the two \
                  cannot be compared"
             ));
         }
     }
-    let at = remaining_candidates(candidates).map(|one| one.revision).min()?;
+    let at = remaining_candidates(candidates).map(|candidate| candidate.revision).min()?;
     (remaining_candidates(candidates).count() > 1).then_some(ComparisonPoint { at, compacted })
 }
 
@@ -283,8 +287,8 @@ pub(crate) fn exclude_after_failure(
     if is_best && failure.kind != ErrorKind::Tool {
         return Err(failure);
     }
-    for one in candidates.iter_mut().filter(|one| one.member == *member) {
-        one.why_not = Some(format!("its data could not be compared: {}", failure.message));
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.member == *member) {
+        candidate.why_not = Some(format!("its data could not be compared: {}", failure.message));
     }
     Ok(())
 }
@@ -310,16 +314,18 @@ pub fn ensure_hashes_match(
 /// the index but not the revision. Ties hold the same data, and go to a serving member, then to inventory order.
 pub(crate) fn best_candidate(candidates: &[SurvivorCandidate]) -> Option<&SurvivorCandidate> {
     let mut best: Option<&SurvivorCandidate> = None;
-    for one in remaining_candidates(candidates) {
+    for candidate in remaining_candidates(candidates) {
         let better = best.is_none_or(|held| {
-            let kept =
-                |one: &SurvivorCandidate| if one.scratch { one.committed } else { Some(one.index) };
-            let alike = (one.scratch == held.scratch).then_some((one.index, held.index));
-            let (own, other) = kept(one).zip(kept(held)).or(alike).unwrap_or_default();
-            (one.revision, own, !one.scratch) > (held.revision, other, !held.scratch)
+            let kept = |candidate: &SurvivorCandidate| {
+                if candidate.scratch { candidate.committed } else { Some(candidate.index) }
+            };
+            let alike =
+                (candidate.scratch == held.scratch).then_some((candidate.index, held.index));
+            let (own, other) = kept(candidate).zip(kept(held)).or(alike).unwrap_or_default();
+            (candidate.revision, own, !candidate.scratch) > (held.revision, other, !held.scratch)
         });
         if better {
-            best = Some(one);
+            best = Some(candidate);
         }
     }
     best
@@ -358,7 +364,8 @@ impl SurvivorComparison<'_> {
     /// The excluded and unread members, with the reasons.
     fn skipped_members(&self) -> impl Iterator<Item = (&MemberName, &str)> {
         let read = self.candidates.iter();
-        let read = read.filter_map(|one| Some((&one.member, one.why_not.as_deref()?)));
+        let read =
+            read.filter_map(|candidate| Some((&candidate.member, candidate.why_not.as_deref()?)));
         read.chain(self.unread.iter().map(|(member, why)| (member, why.as_str())))
     }
 
@@ -376,8 +383,10 @@ impl SurvivorComparison<'_> {
         let is_old = |member: &MemberName| !seen.replaced.contains(member);
         // Hashes are compared at the lowest candidate revision. If that is below the highest revision seen, a history
         // that diverged later would still match, so the comparison does not count.
-        let is_compared = remaining_candidates(self.candidates).any(|one| is_old(&one.member))
-            && remaining_candidates(self.candidates).all(|one| one.revision >= seen.highest);
+        let is_compared = remaining_candidates(self.candidates)
+            .any(|candidate| is_old(&candidate.member))
+            && remaining_candidates(self.candidates)
+                .all(|candidate| candidate.revision >= seen.highest);
         if best.backup_of.is_some() || is_old(&best.member) || is_compared {
             return Ok(true);
         }
@@ -385,18 +394,23 @@ impl SurvivorComparison<'_> {
         // Either it is unreadable, or it is from the same cluster and ends before another candidate's compaction
         // revision. A member that was skipped for any other reason has unusable data, and does not block the choice.
         let is_pushed_out = |member: &MemberName| {
-            let read = self.candidates.iter().find(|one| one.member == *member);
-            let is_behind = |one: &SurvivorCandidate| {
-                remaining_candidates(self.candidates).any(|by| one.revision < by.compact_revision)
+            let read = self.candidates.iter().find(|candidate| candidate.member == *member);
+            let is_behind = |candidate: &SurvivorCandidate| {
+                remaining_candidates(self.candidates)
+                    .any(|by| candidate.revision < by.compact_revision)
             };
-            read.is_none_or(|one| one.cluster_id == best.cluster_id && is_behind(one))
+            read.is_none_or(|candidate| {
+                candidate.cluster_id == best.cluster_id && is_behind(candidate)
+            })
         };
         let old =
             self.skipped_members().find(|(member, _)| is_old(member) && is_pushed_out(member));
-        let shortest =
-            remaining_candidates(self.candidates).min_by_key(|one| one.revision).unwrap_or(best);
-        let is_longer =
-            |one: &&SurvivorCandidate| is_old(&one.member) && one.revision > shortest.revision;
+        let shortest = remaining_candidates(self.candidates)
+            .min_by_key(|candidate| candidate.revision)
+            .unwrap_or(best);
+        let is_longer = |candidate: &&SurvivorCandidate| {
+            is_old(&candidate.member) && candidate.revision > shortest.revision
+        };
         if let Some(longer) = remaining_candidates(self.candidates).find(is_longer) {
             let (best, old, laggard) = (&best.member, &longer.member, &shortest.member);
             return Err(refused(&format!(
@@ -440,12 +454,12 @@ impl SurvivorComparison<'_> {
                 text::sentence(why)
             ),
         }));
-        let in_company = self.candidates.iter().filter(|one| one.in_company);
-        notes.extend(in_company.map(|one| {
+        let in_company = self.candidates.iter().filter(|candidate| candidate.in_company);
+        notes.extend(in_company.map(|candidate| {
             format!(
                 "{}: its copy was read on the host's network, because no network namespace could be created. No other \
                  member was responding at the time.",
-                one.member
+                candidate.member
             )
         }));
         notes
@@ -462,7 +476,7 @@ pub fn choose_survivor_output(
         return Err(no_survivor_failure(found));
     };
     let is_vouched_for = found.has_verified_history(best, seen)?;
-    let read = found.candidates.iter().map(|one| candidate_to_value(one, seen));
+    let read = found.candidates.iter().map(|candidate| candidate_to_value(candidate, seen));
     let unread = found.unread.iter().map(|(member, why)| {
         Value::map([("member", Value::str(member.as_str())), ("why_not", Value::str(why.as_str()))])
     });
@@ -520,29 +534,30 @@ pub fn choose_survivor_output(
             ("newer_backup", Value::map(newer)),
         ]);
     }
-    if found.candidates.iter().any(|one| one.has_v2_keys) {
+    if found.candidates.iter().any(|candidate| candidate.has_v2_keys) {
         fields.push(("has_v2_keys", Value::Bool(true)));
     }
     Ok(Value::map(fields.into_iter().chain(behind).chain(replaced)))
 }
 
-fn candidate_to_value(one: &SurvivorCandidate, seen: &PreOutageState) -> Value {
+fn candidate_to_value(candidate: &SurvivorCandidate, seen: &PreOutageState) -> Value {
     let mut fields = vec![
-        ("member", Value::str(one.member.as_str())),
-        ("revision", Value::Int(one.revision)),
-        ("index", Value::Int(one.index)),
+        ("member", Value::str(candidate.member.as_str())),
+        ("revision", Value::Int(candidate.revision)),
+        ("index", Value::Int(candidate.index)),
     ];
     // `log_revision` bounds what the member can have acknowledged, so report it only for the data that the member last
     // served with. Any other data may be an older copy that lacks later writes.
-    let is_its_last = !seen.replaced.contains(&one.member) && !seen.unshown.contains(&one.member);
-    if one.scratch && is_its_last {
+    let is_its_last =
+        !seen.replaced.contains(&candidate.member) && !seen.unshown.contains(&candidate.member);
+    if candidate.scratch && is_its_last {
         // The highest revision that the member can have reached: each uncommitted WAL entry that was discarded from its
         // copy adds at most one.
-        let log_revision = one.revision.saturating_add(one.discarded.max(0));
+        let log_revision = candidate.revision.saturating_add(candidate.discarded.max(0));
         fields.push(("log_revision", Value::Int(log_revision)));
     }
     let unread = |at| format!("only the member's backup of {at} was read, not its data");
-    let why_not = one.why_not.clone().or_else(|| one.backup_of.as_ref().map(unread));
+    let why_not = candidate.why_not.clone().or_else(|| candidate.backup_of.as_ref().map(unread));
     fields.extend(why_not.map(|why| ("why_not", Value::str(why))));
     Value::map(fields)
 }

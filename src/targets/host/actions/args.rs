@@ -56,9 +56,9 @@ pub(super) fn set_args_action() -> Action {
 }
 
 async fn override_args(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-    let (call, places, before) = (on.call.clone(), on.data_paths()?, before.clone());
+    let (call, paths, before) = (on.call.clone(), on.data_paths()?, before.clone());
     service::make_data_dir(on.member()?).await?;
-    let done = run_blocking(move |_| set_args(&call, &places, &before)).await?;
+    let done = run_blocking(move |_| set_args(&call, &paths, &before)).await?;
     mask::replace_operator_mask(on).await?;
     apply_overrides_to_service(on).await?;
     Ok(done)
@@ -70,12 +70,12 @@ fn flag_names(call: &Call) -> Vec<String> {
 }
 
 fn set_args_commands(on: ActionContext<'_>) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
     let args = on.call.args.get("args").and_then(Value::as_map).into_iter().flatten();
     let words =
         args.map(|(name, value)| format!("--{name}={}", value.to_text().unwrap_or_default()));
     let words = words.collect::<Vec<_>>().join(" ");
-    let write = format!("write {}: {words}", places.args_file().display());
+    let write = format!("write {}: {words}", paths.args_file().display());
     std::iter::once(write).chain(manual_commands(on, ServiceOperation::SetArgs)).collect()
 }
 
@@ -95,16 +95,16 @@ pub(super) fn reset_args_action() -> Action {
 }
 
 async fn remove_overrides(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let places = on.data_paths()?;
-    let changed = run_blocking(move |_| reset_args(&places)).await?;
+    let paths = on.data_paths()?;
+    let changed = run_blocking(move |_| reset_args(&paths)).await?;
     let changed = apply_overrides_to_service(on).await? || changed;
     mask::restore_operator_mask_if_unstarted(on).await?;
     Ok(done_without_output(changed))
 }
 
 fn reset_args_commands(on: ActionContext<'_>) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
-    let remove = format!("rm {}", places.args_file().display());
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
+    let remove = format!("rm {}", paths.args_file().display());
     std::iter::once(remove).chain(manual_commands(on, ServiceOperation::ResetArgs)).collect()
 }
 
@@ -124,9 +124,9 @@ async fn overrides_before_step(on: ActionContext<'_>) -> Result<Value, Failure> 
 
 /// The current overrides, by flag name without dashes; `None` if there are none.
 pub(super) async fn current_overrides(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
 ) -> Result<Option<BTreeMap<String, String>>, Failure> {
-    let file = places.args_file();
+    let file = paths.args_file();
     run_blocking(move |_| read_overrides_file(&file)).await
 }
 
@@ -150,7 +150,7 @@ fn read_optional_file(path: &Path) -> Result<Option<String>, Failure> {
     files::read_optional_file(path)
 }
 
-fn set_args(call: &Call, places: &MemberRunPaths, before: &Value) -> Result<CallSuccess, Failure> {
+fn set_args(call: &Call, paths: &MemberRunPaths, before: &Value) -> Result<CallSuccess, Failure> {
     let given = call.args.get("args").and_then(Value::as_map);
     let given = given.ok_or_else(|| Failure::new(ErrorKind::Invalid, "args is not a map"))?;
     let mut wanted = BTreeMap::new();
@@ -159,8 +159,8 @@ fn set_args(call: &Call, places: &MemberRunPaths, before: &Value) -> Result<Call
         check_argument(name, &value)?;
         wanted.insert(name.to_string(), value);
     }
-    save_operator_overrides(places, before, &wanted)?;
-    let path = places.args_file();
+    save_operator_overrides(paths, before, &wanted)?;
+    let path = paths.args_file();
     if read_overrides_file(&path)?.as_ref() != Some(&wanted) {
         let lines: Vec<String> =
             wanted.iter().map(|(name, value)| format!("--{name}={value}")).collect();
@@ -175,13 +175,13 @@ fn set_args(call: &Call, places: &MemberRunPaths, before: &Value) -> Result<Call
 /// Saves overrides that an operator set before this run, and fails if they include `--force-new-cluster`. Uses
 /// `before`, the overrides read before the first attempt, because on a retry the file holds what that attempt wrote.
 fn save_operator_overrides(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     before: &Value,
     wanted: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let stood = before.get("args").and_then(Value::as_map);
     let mut names = stood.into_iter().flatten().map(|(name, _)| &**name);
-    let (file, kept) = (places.args_file(), places.saved_args_file());
+    let (file, kept) = (paths.args_file(), paths.saved_args_file());
     if names.clone().all(|name| wanted.contains_key(name)) {
         return Ok(());
     }
@@ -203,9 +203,9 @@ fn save_operator_overrides(
 
 /// Restores the saved overrides, or removes the file if there are none. Returns whether that changed anything. The
 /// saved copy stays, so that the reset can be repeated.
-fn reset_args(places: &MemberRunPaths) -> Result<bool, Failure> {
-    let file = places.args_file();
-    let Some(kept) = read_optional_file(&places.saved_args_file())? else {
+fn reset_args(paths: &MemberRunPaths) -> Result<bool, Failure> {
+    let file = paths.args_file();
+    let Some(kept) = read_optional_file(&paths.saved_args_file())? else {
         return files::remove_created_path(&file);
     };
     let changed = read_optional_file(&file)?.as_ref() != Some(&kept);

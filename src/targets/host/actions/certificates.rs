@@ -65,7 +65,7 @@ async fn inspect(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     });
     let (all, has_kubelet) = read.await.map_err(|failure| with_host_name(host, failure))?;
     let services = services_to_restart(on.cluster, host, dir).await?;
-    let Some(first) = all.iter().min_by_key(|one| one.until) else {
+    let Some(first) = all.iter().min_by_key(|certificate| certificate.until) else {
         return Err(Failure::new(ErrorKind::NotFound, format!("{host} has no certificates")));
     };
     let summary = format!(
@@ -98,7 +98,7 @@ async fn services_to_restart(
             continue;
         }
         let wanted = HostService::Pod(manifest);
-        let mut services = cluster.hosts.get(host).into_iter().flat_map(|one| &one.services);
+        let mut services = cluster.hosts.get(host).into_iter().flat_map(|entry| &entry.services);
         let Some((name, _)) = services.find(|(_, service)| **service == wanted) else {
             let message = format!(
                 "{program} on {host} must restart after a renewal, but it is not one of the host's services. List its \

@@ -83,7 +83,7 @@ async fn read_before_data_copy(on: ActionContext<'_>) -> Result<Value, Failure> 
 }
 
 async fn data_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (places, to) = (on.data_paths()?, run_dir_from_call(on.call, "to", &COPY_DIRS)?);
+    let (paths, to) = (on.data_paths()?, run_dir_from_call(on.call, "to", &COPY_DIRS)?);
     let from = on.call.text("from").map(|_| "old");
     // The member must be stopped before its current data is copied. A disposable (`scratch`) copy of a
     // `StatefulSet` member is exempt, because one pod cannot be stopped on its own. If the pod writes during
@@ -92,13 +92,13 @@ async fn data_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     if from.is_none() && (can_stop || to != "scratch") {
         ensure_stopped(on.member()?).await?;
     }
-    run_blocking(move |stop| copy_data(&places, from, to, stop)).await
+    run_blocking(move |stop| copy_data(&paths, from, to, stop)).await
 }
 
 fn data_copy_commands(on: ActionContext<'_>) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
-    let to = places.copied_data(on.call.text("to").unwrap_or("<place>"));
-    let from = on.call.text("from").map_or(places.data_dir.clone(), |from| places.run_dir(from));
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
+    let to = paths.copied_data(on.call.text("to").unwrap_or("<place>"));
+    let from = on.call.text("from").map_or(paths.data_dir.clone(), |from| paths.run_dir(from));
     vec![format!("cp -a {} {}", from.display(), to.display())]
 }
 
@@ -133,33 +133,33 @@ pub(super) fn move_data_out_action() -> Action {
 
 async fn read_before_move_data_out(on: ActionContext<'_>) -> Result<Value, Failure> {
     let to = run_dir_from_call(on.call, "to", &MOVE_DIRS)?;
-    read_data_before_state(on, move |places| repeats::first_free_dir(places, to).map(Some)).await
+    read_data_before_state(on, move |paths| repeats::first_free_dir(paths, to).map(Some)).await
 }
 
 async fn data_out(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-    let (places, to) =
+    let (paths, to) =
         (on.data_paths()?, chosen_run_dir(before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?));
     let (gone, had_data) = (ensure_stopped(on.member()?).await, had_data_before(before));
     if to == RESTORED_DIR {
-        restored::ensure_not_running_restored(on.member()?, places.clone()).await?;
+        restored::ensure_not_running_restored(on.member()?, paths.clone()).await?;
         gone.map_err(mark_still_running)?;
         return run_blocking(move |stop| {
-            ensure_wal_unchanged(&places, stop).map_err(mark_still_running)?;
-            move_data_out(&places, &to, had_data)
+            ensure_wal_unchanged(&paths, stop).map_err(mark_still_running)?;
+            move_data_out(&paths, &to, had_data)
         })
         .await;
     }
     gone?;
-    run_blocking(move |_| move_data_out(&places, &to, had_data)).await
+    run_blocking(move |_| move_data_out(&paths, &to, had_data)).await
 }
 
 async fn probe_move_data_out_effect(
     on: ActionContext<'_>,
     before: &Value,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let (places, before) = (on.data_paths()?, before.clone());
+    let (paths, before) = (on.data_paths()?, before.clone());
     let to = chosen_run_dir(&before, run_dir_from_call(on.call, "to", &MOVE_DIRS)?);
-    run_blocking(move |_| probe_earlier_move(&places, &to, &before, true)).await
+    run_blocking(move |_| probe_earlier_move(&paths, &to, &before, true)).await
 }
 
 fn nothing_moved() -> CallSuccess {
@@ -195,23 +195,23 @@ pub(super) fn move_data_in_action() -> Action {
 
 async fn read_before_move_data_in(on: ActionContext<'_>) -> Result<Value, Failure> {
     let from = run_dir_from_call(on.call, "from", &MOVE_DIRS)?;
-    read_data_before_state(on, move |places| repeats::last_used_dir(places, from).map(Some)).await
+    read_data_before_state(on, move |paths| repeats::last_used_dir(paths, from).map(Some)).await
 }
 
 async fn data_in(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-    let (places, from) =
+    let (paths, from) =
         (on.data_paths()?, chosen_run_dir(before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?));
-    let (at, of) = (places.clone(), from.clone());
+    let (at, of) = (paths.clone(), from.clone());
     if run_blocking(move |_| is_all_data_in_place(&at, &of)).await? {
         // Nothing has to move, so it does not matter if the member is already running on its own data.
-        return Ok(CallSuccess { output: data_in_output(&places), changed: false });
+        return Ok(CallSuccess { output: data_in_output(&paths), changed: false });
     }
     ensure_stopped(on.member()?).await?;
     run_blocking(move |stop| {
         if from == RESTORED_DIR {
-            record_wal_fingerprint(&places, stop)?;
+            record_wal_fingerprint(&paths, stop)?;
         }
-        move_data_in(&places, &from)
+        move_data_in(&paths, &from)
     })
     .await
 }
@@ -220,19 +220,19 @@ async fn probe_move_data_in_effect(
     on: ActionContext<'_>,
     before: &Value,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let (places, before) = (on.data_paths()?, before.clone());
+    let (paths, before) = (on.data_paths()?, before.clone());
     let from = chosen_run_dir(&before, run_dir_from_call(on.call, "from", &MOVE_DIRS)?);
-    run_blocking(move |_| probe_earlier_move(&places, &from, &before, false)).await
+    run_blocking(move |_| probe_earlier_move(&paths, &from, &before, false)).await
 }
 
 fn manual_move_commands(
     on: ActionContext<'_>,
     argument: &str,
-    way: fn(MemberDataPart) -> (PathBuf, PathBuf),
+    direction: fn(MemberDataPart) -> (PathBuf, PathBuf),
 ) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
     let place = on.call.text(argument).unwrap_or("<place>");
-    let moves = places.data_parts(place).into_iter().map(way);
+    let moves = paths.data_parts(place).into_iter().map(direction);
     moves.map(|(from, to)| format!("mv {} {}", from.display(), to.display())).collect()
 }
 
@@ -241,14 +241,13 @@ async fn read_data_before_state(
     on: ActionContext<'_>,
     kept: impl FnOnce(&MemberRunPaths) -> Result<Option<String>, Failure> + Send + 'static,
 ) -> Result<Value, Failure> {
-    let places = on.data_paths()?;
+    let paths = on.data_paths()?;
     run_blocking(move |_| {
-        let data = files::data_state(&places)?;
-        let mark = (data == DataState::Present)
-            .then(|| files::directory_identity(&places.wal()))
-            .flatten();
+        let data = files::data_state(&paths)?;
+        let mark =
+            (data == DataState::Present).then(|| files::directory_identity(&paths.wal())).flatten();
         let mark = mark.map(|mark| ("mark", Value::str(mark)));
-        let kept = kept(&places)?.map(|kept| (CHOSEN_DIR_KEY, Value::str(kept)));
+        let kept = kept(&paths)?.map(|kept| (CHOSEN_DIR_KEY, Value::str(kept)));
         let state = [("data", Value::str(data.label()))];
         Ok(Value::map(state.into_iter().chain(mark).chain(kept)))
     })
@@ -268,13 +267,13 @@ fn chosen_run_dir(before: &Value, place: &str) -> String {
 /// Checks whether an interrupted `data_out` (`out` is true) or `data_in` (false) took effect. The data must be visible
 /// at the source or the destination. If it is at neither, it may be on an unmounted volume, so the result is unknown.
 fn probe_earlier_move(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     place: &str,
     before: &Value,
     out: bool,
 ) -> Result<InterruptedCallStatus, Failure> {
     let was_present = had_data_before(before);
-    let parts = places.data_parts(place);
+    let parts = paths.data_parts(place);
     let mut stands = parts
         .iter()
         .map(MemberDataPart::location)
@@ -291,9 +290,9 @@ fn probe_earlier_move(
     };
     if stands.iter().all(|stands| *stands == wanted) {
         let output = if out {
-            data_out_output(places, place, &parts, was_present)
+            data_out_output(paths, place, &parts, was_present)
         } else {
-            data_in_output(places)
+            data_in_output(paths)
         };
         return Ok(InterruptedCallStatus::Done(CallSuccess {
             output,
@@ -341,31 +340,27 @@ impl MemberDataPart {
 }
 
 fn data_out_output(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     place: &str,
     parts: &[MemberDataPart],
     had_data: bool,
 ) -> Value {
     let moved = parts.iter().map(|part| Value::str(part.kept.to_string_lossy())).collect();
     Value::map([
-        ("path", Value::str(places.run_dir(place).to_string_lossy())),
+        ("path", Value::str(paths.run_dir(place).to_string_lossy())),
         ("moved", Value::list(moved)),
         ("had_data", Value::Bool(had_data)),
     ])
 }
 
-fn data_in_output(places: &MemberRunPaths) -> Value {
-    Value::map([("path", Value::str(places.data_dir.join("member").to_string_lossy()))])
+fn data_in_output(paths: &MemberRunPaths) -> Value {
+    Value::map([("path", Value::str(paths.data_dir.join("member").to_string_lossy()))])
 }
 
 /// Moves the data aside. All parts are checked first, so that an impossible rename cannot leave the data split. Parts
 /// that an earlier attempt moved stay where they are.
-fn move_data_out(
-    places: &MemberRunPaths,
-    to: &str,
-    had_data: bool,
-) -> Result<CallSuccess, Failure> {
-    let parts = places.data_parts(to);
+fn move_data_out(paths: &MemberRunPaths, to: &str, had_data: bool) -> Result<CallSuccess, Failure> {
+    let parts = paths.data_parts(to);
     let mut moving = Vec::new();
     for part in &parts {
         match (exists(&part.home)?, exists(&part.kept)?) {
@@ -376,7 +371,7 @@ fn move_data_out(
     }
     rename_all(&moving, |part| (&part.home, &part.kept))?;
     Ok(CallSuccess {
-        output: data_out_output(places, to, &parts, had_data),
+        output: data_out_output(paths, to, &parts, had_data),
         changed: !moving.is_empty(),
     })
 }
@@ -384,13 +379,13 @@ fn move_data_out(
 /// Renames all parts or none, so that the data is never left split.
 fn rename_all(
     parts: &[&MemberDataPart],
-    way: fn(&MemberDataPart) -> (&PathBuf, &PathBuf),
+    direction: fn(&MemberDataPart) -> (&PathBuf, &PathBuf),
 ) -> Result<(), Failure> {
     for (index, part) in parts.iter().enumerate() {
-        let (from, to) = way(part);
+        let (from, to) = direction(part);
         if let Err(failure) = files::rename(from, to) {
             for back in parts[..index].iter().rev() {
-                let (from, to) = way(back);
+                let (from, to) = direction(back);
                 files::rename(to, from)?;
             }
             return Err(failure);
@@ -400,8 +395,8 @@ fn rename_all(
 }
 
 /// Whether all data is in the member's own directories, and none in the run directory `from`.
-fn is_all_data_in_place(places: &MemberRunPaths, from: &str) -> Result<bool, Failure> {
-    for part in places.data_parts(from) {
+fn is_all_data_in_place(paths: &MemberRunPaths, from: &str) -> Result<bool, Failure> {
+    for part in paths.data_parts(from) {
         if !exists(&part.home)? || exists(&part.kept)? {
             return Ok(false);
         }
@@ -409,8 +404,8 @@ fn is_all_data_in_place(places: &MemberRunPaths, from: &str) -> Result<bool, Fai
     Ok(true)
 }
 
-fn move_data_in(places: &MemberRunPaths, from: &str) -> Result<CallSuccess, Failure> {
-    let parts = places.data_parts(from);
+fn move_data_in(paths: &MemberRunPaths, from: &str) -> Result<CallSuccess, Failure> {
+    let parts = paths.data_parts(from);
     let mut moving = Vec::new();
     for part in &parts {
         match (exists(&part.home)?, exists(&part.kept)?) {
@@ -425,7 +420,7 @@ fn move_data_in(places: &MemberRunPaths, from: &str) -> Result<CallSuccess, Fail
         }
     }
     rename_all(&moving, |part| (&part.kept, &part.home))?;
-    Ok(CallSuccess { output: data_in_output(places), changed: !moving.is_empty() })
+    Ok(CallSuccess { output: data_in_output(paths), changed: !moving.is_empty() })
 }
 
 fn already_exists_failure(path: &std::path::Path) -> Failure {
@@ -434,28 +429,28 @@ fn already_exists_failure(path: &std::path::Path) -> Failure {
 }
 
 fn copy_data(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     from: Option<&str>,
     to: &str,
     stop: &AtomicBool,
 ) -> Result<CallSuccess, Failure> {
     let (data, wal, has_data) = match from {
         Some(from) => (
-            places.run_dir(from),
-            places.separate_wal_in_run_dir(from),
-            exists(&places.wal_in_run_dir(from))?,
+            paths.run_dir(from),
+            paths.separate_wal_in_run_dir(from),
+            exists(&paths.wal_in_run_dir(from))?,
         ),
         None => (
-            places.data_dir.clone(),
-            places.wal_dir.clone(),
-            files::data_state(places)? == DataState::Present,
+            paths.data_dir.clone(),
+            paths.wal_dir.clone(),
+            files::data_state(paths)? == DataState::Present,
         ),
     };
     if !has_data {
         let message = format!("{} holds no data to copy", data.display());
         return Err(Failure::new(ErrorKind::NotFound, message));
     }
-    let target = places.backup_dir().join(to);
+    let target = paths.backup_dir().join(to);
     let parts: Vec<_> =
         std::iter::once((data, "data")).chain(wal.map(|dir| (dir, "wal"))).collect();
     let (copied, changed) = copy(&parts, &target, stop)?;

@@ -28,13 +28,13 @@ pub(super) fn action() -> Action {
 async fn halt_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (name, mut changed) = (unit_of(on)?, false);
     loop {
-        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-        let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
-        if rests && !shown.has_job() {
+        let properties = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+        let rests = matches!(properties.get("ActiveState"), "inactive" | "failed");
+        if rests && !properties.has_job() {
             return Ok(done_without_output(changed));
         }
         if !changed {
-            ensure_unit_affects_no_member(on, &shown).await?;
+            ensure_unit_affects_no_member(on, &properties).await?;
             systemctl(&["stop", "--no-block", "--", name], STATUS_TIMEOUT).await?;
             changed = true;
         }

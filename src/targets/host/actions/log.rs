@@ -35,9 +35,9 @@ pub(super) fn action() -> Action {
 }
 
 async fn read_member_wal(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let places = on.data_paths()?;
+    let paths = on.data_paths()?;
     let last = run_blocking(move |stop| {
-        let dir = current_wal_dir(&places)?;
+        let dir = current_wal_dir(&paths)?;
         let last = wal_tail::last_position(&dir, stop)?.ok_or_else(|| {
             let message = format!("the WAL in {} has no entries", dir.display());
             Failure::new(ErrorKind::NotFound, message)
@@ -53,7 +53,7 @@ async fn read_member_wal(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
 }
 
 /// The WAL's directory: the member's own, or `old` if this run moved the data aside.
-fn current_wal_dir(places: &MemberRunPaths) -> Result<std::path::PathBuf, Failure> {
-    let home = places.wal();
-    Ok(if exists(&home)? { home } else { places.wal_in_run_dir("old") })
+fn current_wal_dir(paths: &MemberRunPaths) -> Result<std::path::PathBuf, Failure> {
+    let home = paths.wal();
+    Ok(if exists(&home)? { home } else { paths.wal_in_run_dir("old") })
 }

@@ -121,26 +121,26 @@ async fn may_be_etcd_peer_port(files: Option<&Tls>, url: &str) -> bool {
 }
 
 /// The outputs that describe the member's data directories. Blocks on file I/O.
-fn data_dir_outputs(places: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
+fn data_dir_outputs(paths: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
     let mut fields = vec![
-        ("data", Value::str(files::data_state(places)?.label())),
-        ("database", Value::Bool(database::may_hold_writes(places)?)),
+        ("data", Value::str(files::data_state(paths)?.label())),
+        ("database", Value::Bool(database::may_hold_writes(paths)?)),
     ];
-    fields.extend(wal_owner_output(&places.wal()));
-    fields.extend(origin_cluster_outputs(places)?);
-    fields.extend(mounts::unwritable_reason(places).map(|why| ("unwritable", Value::str(why))));
+    fields.extend(wal_owner_output(&paths.wal()));
+    fields.extend(origin_cluster_outputs(paths)?);
+    fields.extend(mounts::unwritable_reason(paths).map(|why| ("unwritable", Value::str(why))));
     Ok(fields)
 }
 
 /// The cluster that wrote the keys in the member's database, and that cluster's members. Blocks on file I/O.
-fn origin_cluster_outputs(places: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
-    let Some(cluster) = wal::cluster_id(&places.wal()) else { return Ok(Vec::new()) };
-    if !database::may_hold_keys(places)? {
+fn origin_cluster_outputs(paths: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
+    let Some(cluster) = wal::cluster_id(&paths.wal()) else { return Ok(Vec::new()) };
+    if !database::may_hold_keys(paths)? {
         return Ok(Vec::new());
     }
     let text = |id: EtcdId| Value::str(id.to_string());
     let listed =
-        database::member_ids(places).map(|ids| Value::list(ids.into_iter().map(text).collect()));
+        database::member_ids(paths).map(|ids| Value::list(ids.into_iter().map(text).collect()));
     Ok([("keys_of", text(cluster))].into_iter().chain(listed.map(|ids| ("lists", ids))).collect())
 }
 
@@ -160,7 +160,7 @@ async fn stays_up(on: ActionContext<'_>) -> Result<bool, Failure> {
 }
 
 async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let found = state_ignoring_blocked_start(member).await?;
     let ends_again = matches!(&found, ConfirmedServiceState::Runs(process) if exits_again_soon(member, process).await?);
     let hangs = match &found {
@@ -168,7 +168,7 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         ConfirmedServiceState::Down | ConfirmedServiceState::Changes => None,
     };
     let forces = find_force_source(member, &found, hangs).await?;
-    let data = read_data_outputs(places, hangs).await?;
+    let data = read_data_outputs(paths, hangs).await?;
     let is_readable = matches!(hangs, None | Some(HangCause::Signal));
     let repointed = if is_readable { data_dir_mismatch(member).await? } else { None };
     let unstartable = start_obstacle(member).await.or_else(|| repointed.clone());
@@ -218,27 +218,27 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
 
 /// What the member's data directory holds, as far as a hung process leaves it readable.
 async fn read_data_outputs(
-    places: MemberRunPaths,
+    paths: MemberRunPaths,
     hangs: Option<HangCause>,
 ) -> Result<Vec<(&'static str, Value)>, Failure> {
     Ok(match hangs {
         // The disk that blocks the process could block this read too, so read little and use a timeout. The member ID
         // in the WAL shows whether this host really holds the member's data.
         Some(hang) => {
-            let log = places.wal();
+            let log = paths.wal();
             let whose = move |_: &_| {
                 let origin = if hang == HangCause::Signal {
-                    origin_cluster_outputs(&places)?
+                    origin_cluster_outputs(&paths)?
                 } else {
                     Vec::new()
                 };
-                Ok(wal_owner_output(&places.wal()).into_iter().chain(origin).collect())
+                Ok(wal_owner_output(&paths.wal()).into_iter().chain(origin).collect())
             };
             files::blocking_read_with_timeout(&log, RESPONSE_TIMEOUT, whose)
                 .await
                 .unwrap_or_default()
         }
-        None => run_blocking(move |_| data_dir_outputs(&places)).await?,
+        None => run_blocking(move |_| data_dir_outputs(&paths)).await?,
     })
 }
 

@@ -151,9 +151,9 @@ mod tests {
         let mut host = Host::with_transport(Transport::Local);
         host.services.insert("api_server".into(), HostService::Pod(home.clone()));
         cluster.hosts.insert("h1".into(), host);
-        let call = |way: &str| {
+        let call = |direction: &str| {
             let args = [("host", Value::str("h1")), ("service", Value::str("api_server"))];
-            mk_call(&format!("host.static_pod.{way}"), &args)
+            mk_call(&format!("host.static_pod.{direction}"), &args)
         };
         (cluster, home, call)
     }

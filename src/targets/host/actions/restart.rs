@@ -55,16 +55,16 @@ pub(super) fn action() -> Action {
 }
 
 async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
-    let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
-    Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
+    let properties = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
+    Ok(process_identity_value(unit::main(&properties, STATUS_TIMEOUT).await?))
 }
 
 async fn restart_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let name = unit_of(on)?;
-    let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-    let old = unit::main(&shown, STATUS_TIMEOUT).await?;
-    ensure_unit_enabled(on.host()?, &shown, old)?;
-    ensure_unit_affects_no_member(on, &shown).await?;
+    let properties = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let old = unit::main(&properties, STATUS_TIMEOUT).await?;
+    ensure_unit_enabled(on.host()?, &properties, old)?;
+    ensure_unit_affects_no_member(on, &properties).await?;
     if old.is_some() {
         ensure_kubelet_restart_safe(on).await?;
     }
@@ -76,18 +76,18 @@ async fn probe_effect(
     before: &Value,
 ) -> Result<InterruptedCallStatus, Failure> {
     let name = unit_of(on)?;
-    let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-    let now = unit::main(&shown, STATUS_TIMEOUT).await?;
+    let properties = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let now = unit::main(&properties, STATUS_TIMEOUT).await?;
     Ok(match now {
         Some(now) if process_identity_value(Some(now)) != *before => {
             InterruptedCallStatus::Done(restart_output(on, now))
         }
-        Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
+        Some(now) if !properties.has_job() => InterruptedCallStatus::not_done(format!(
             "{name} is still running as process {}",
             now.pid
         )),
         // Starting the unit again is harmless, whatever happened to the interrupted restart.
-        None if shown.get("ActiveState") != "activating" => {
+        None if properties.get("ActiveState") != "activating" => {
             InterruptedCallStatus::not_done(format!("{name} is not running"))
         }
         Some(_) | None => {
@@ -135,11 +135,11 @@ pub(super) fn unit_of(on: ActionContext<'_>) -> Result<&str, Failure> {
 /// Refuses a unit that an operator turned off. A disabled unit that is running counts as in use.
 fn ensure_unit_enabled(
     host: &HostName,
-    shown: &UnitProperties,
+    properties: &UnitProperties,
     old: Option<ProcessIdentity>,
 ) -> Result<(), Failure> {
-    let id = shown.id();
-    let (is, undo) = match unit::masked_or_disabled(shown) {
+    let id = properties.id();
+    let (is, undo) = match unit::masked_or_disabled(properties) {
         Some(ServiceOffReason::Masked) => ("masked", "unmask"),
         Some(ServiceOffReason::Disabled) if old.is_none() => ("down and disabled", "enable"),
         Some(ServiceOffReason::Disabled | ServiceOffReason::NoManifest) | None => return Ok(()),
@@ -155,14 +155,14 @@ fn ensure_unit_enabled(
 /// an alias or a dependency must not bypass.
 pub(super) async fn ensure_unit_affects_no_member(
     on: ActionContext<'_>,
-    shown: &UnitProperties,
+    properties: &UnitProperties,
 ) -> Result<(), Failure> {
     let host = on.host()?;
     for member in on.cluster.etcd.members.iter().filter(|member| member.host == *host) {
-        if unit_runs_member(member, shown).await {
+        if unit_runs_member(member, properties).await {
             let message = format!(
                 "{} runs etcd member {}. It can be restarted only as a member, not as a service of {host}",
-                shown.id(),
+                properties.id(),
                 member.name
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
@@ -170,12 +170,12 @@ pub(super) async fn ensure_unit_affects_no_member(
         let Service::Systemd(own) = &member.service else { continue };
         if unit::unit_properties(&own.name, STATUS_TIMEOUT)
             .await
-            .is_ok_and(|own| shown.restart_affects(&own))
+            .is_ok_and(|own| properties.restart_affects(&own))
         {
             let message = format!(
                 "restarting {} would also start or restart {} (etcd member {}) and bypass the safety checks for \
                  members. If that member is down, repair it first. Otherwise, remove the dependency between the units",
-                shown.id(),
+                properties.id(),
                 own.name,
                 member.name
             );
@@ -185,18 +185,18 @@ pub(super) async fn ensure_unit_affects_no_member(
     Ok(())
 }
 
-async fn unit_runs_member(member: &Member, shown: &UnitProperties) -> bool {
+async fn unit_runs_member(member: &Member, properties: &UnitProperties) -> bool {
     match &member.service {
         Service::Systemd(own) => {
             let own = unit::unit_properties(&own.name, STATUS_TIMEOUT).await;
-            own.is_ok_and(|own| own.id() == shown.id())
+            own.is_ok_and(|own| own.id() == properties.id())
         }
         Service::Command(_)
         | Service::StaticPod(_)
         | Service::StatefulSet(_)
         | Service::External => {
             let process = service::running_process(member, STATUS_TIMEOUT).await.ok().flatten();
-            let own = shown.cgroup_pids(STATUS_TIMEOUT).await.unwrap_or_default();
+            let own = properties.cgroup_pids(STATUS_TIMEOUT).await.unwrap_or_default();
             process.is_some_and(|process| own.contains(&process.pid))
         }
     }

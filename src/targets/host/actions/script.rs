@@ -210,8 +210,8 @@ mod tests {
             run_on_test_host(dir.path(), &host_run_call("service", &words), GENEROUS_TIMEOUT)
                 .await
                 .unwrap();
-        let said = done.output.get("stdout").and_then(Value::as_str).map(str::to_owned);
-        assert_eq!(said.unwrap(), hostile.map(|word| format!("<{word}>")).concat());
+        let stdout = done.output.get("stdout").and_then(Value::as_str).map(str::to_owned);
+        assert_eq!(stdout.unwrap(), hostile.map(|word| format!("<{word}>")).concat());
         assert_eq!(done.output.get("stderr").and_then(Value::as_str), Some("ready"));
         assert!(done.changed);
         assert!(

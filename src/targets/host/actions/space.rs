@@ -52,25 +52,25 @@ pub(super) fn action() -> Action {
 }
 
 async fn read_free_space(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let places = on.data_paths()?;
+    let paths = on.data_paths()?;
     let backups = &on.cluster.etcd.backups;
     let (dir, factor) = (backups.dir.clone(), backups.min_free_factor);
     let database = on.call.int("database").map(|bytes| bytes.try_into().unwrap_or(0));
-    run_blocking(move |_| free_space(&places, &dir, factor, database)).await
+    run_blocking(move |_| free_space(&paths, &dir, factor, database)).await
 }
 
 /// Measures free space. A copy goes to the backup disk and a restore to the data disk, so the smaller value counts.
 fn free_space(
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     backups: &Path,
     factor: f64,
     database: Option<u64>,
 ) -> Result<CallSuccess, Failure> {
-    let beside = files::free_bytes(&places.data_dir)?;
+    let beside = files::free_bytes(&paths.data_dir)?;
     let for_backups = if is_read_only(backups) { 0 } else { files::free_bytes(backups)? };
     let free = for_backups.min(beside);
-    let wal = places.wal_dir.as_deref().map_or(Ok(0), files::directory_bytes)?;
-    let data = files::directory_bytes(&places.data_dir)?.saturating_add(wal);
+    let wal = paths.wal_dir.as_deref().map_or(Ok(0), files::directory_bytes)?;
+    let data = files::directory_bytes(&paths.data_dir)?.saturating_add(wal);
     #[expect(clippy::cast_precision_loss, reason = "a comparison of sizes needs no last byte")]
     let enough = |free: u64| Value::Bool(free as f64 >= data as f64 * factor);
     let fields = [

@@ -151,9 +151,9 @@ fn commands(on: ActionContext<'_>) -> Vec<String> {
 
 /// Puts a full or read-only disk first in the message of a failed start.
 async fn with_disk_cause(on: ActionContext<'_>, mut failure: Failure) -> Failure {
-    let Ok(places) = on.data_paths() else { return failure };
-    let at = places.data_dir.clone();
-    let read = move |_: &_| Ok(mounts::unwritable_reason(&places));
+    let Ok(paths) = on.data_paths() else { return failure };
+    let at = paths.data_dir.clone();
+    let read = move |_: &_| Ok(mounts::unwritable_reason(&paths));
     if let Ok(Some(why)) = files::blocking_read_with_timeout(&at, STATUS_TIMEOUT, read).await {
         failure.message = format!("{why}. Fix that disk first. {}", failure.message);
     }
@@ -175,9 +175,9 @@ fn crash_looping_output(changed: bool) -> CallSuccess {
     CallSuccess::new([], changed)
 }
 
-async fn wal_fingerprint(places: &MemberRunPaths) -> Result<Option<String>, Failure> {
-    let places = places.clone();
-    run_blocking(move |stop| wal::fingerprint(&places, stop)).await
+async fn wal_fingerprint(paths: &MemberRunPaths) -> Result<Option<String>, Failure> {
+    let paths = paths.clone();
+    run_blocking(move |stop| wal::fingerprint(&paths, stop)).await
 }
 
 /// Checks whether an earlier start took effect. A member that is down now may have served and then died with its host.
@@ -186,7 +186,7 @@ async fn probe_earlier_start(
     on: ActionContext<'_>,
     before: &Value,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let ran = before.get("running").and_then(Value::as_bool).unwrap_or(false);
     let name = &member.name;
     let need_not_stay = was_crash_looping(on)?;
@@ -196,7 +196,7 @@ async fn probe_earlier_start(
         await_settled_state(member).await?
     } {
         ConfirmedServiceState::Runs(process)
-            if stop_marker::was_asked_to_stop(&places, process.pid).await? =>
+            if stop_marker::was_asked_to_stop(&paths, process.pid).await? =>
         {
             return Ok(InterruptedCallStatus::Unknown(still_stopping_message(member, &process)));
         }
@@ -221,10 +221,10 @@ async fn probe_earlier_start(
         return Ok(InterruptedCallStatus::Unknown(message));
     }
     let was = before.get("log").and_then(Value::as_str).map(str::to_owned);
-    let now = wal_fingerprint(&places).await?;
+    let now = wal_fingerprint(&paths).await?;
     // The file with the member's argument overrides is on the data volume. If it exists, the volume is mounted, so a
     // missing WAL is really missing.
-    let args = current_overrides(&places).await?;
+    let args = current_overrides(&paths).await?;
     Ok(match (was, now) {
         (Some(was), Some(now)) if was == now => InterruptedCallStatus::not_done(format!(
             "the WAL of {name} is unchanged since before the start"
@@ -266,9 +266,8 @@ async fn has_removed_other_voters(on: ActionContext<'_>) -> Result<bool, Failure
     if beside.is_empty() {
         return Ok(false);
     }
-    let places = on.data_paths()?;
-    let listed =
-        run_blocking(move |_| Ok(database::member_ids(&places))).await?.unwrap_or_default();
+    let paths = on.data_paths()?;
+    let listed = run_blocking(move |_| Ok(database::member_ids(&paths))).await?.unwrap_or_default();
     Ok(!listed.is_empty() && !listed.iter().any(|id| beside.contains(id)))
 }
 
@@ -276,10 +275,10 @@ async fn has_removed_other_voters(on: ActionContext<'_>) -> Result<bool, Failure
 /// if this run restored the member's data, because restored data lists no other members to remove.
 async fn ensure_not_forcing_new_cluster(
     on: ActionContext<'_>,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
 ) -> Result<(), Failure> {
-    let (member, at) = (on.member()?, places.clone());
-    let told = if let Some(place) = last_known_force_source(on, places).await? {
+    let (member, at) = (on.member()?, paths.clone());
+    let cause = if let Some(place) = last_known_force_source(on, paths).await? {
         format!("last ran with --force-new-cluster ({place})")
     } else if !run_blocking(move |_| restored::is_in_place(&at)).await?
         && let Some(place) = service::force_new_cluster_source(member).await?
@@ -290,7 +289,7 @@ async fn ensure_not_forcing_new_cluster(
     };
     let name = &member.name;
     let message = format!(
-        "{name} {told}. Starting with this flag would remove every other member and lose any writes that only they \
+        "{name} {cause}. Starting with this flag would remove every other member and lose any writes that only they \
          hold. Remove the flag, then start {name} manually"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
@@ -300,10 +299,10 @@ async fn ensure_not_forcing_new_cluster(
 /// `forces`, with the fields `place` and `id`. Returns `None` if the data now belongs to another member ID.
 async fn last_known_force_source<'a>(
     on: ActionContext<'a>,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
 ) -> Result<Option<&'a str>, Failure> {
     let Some(forces) = on.call.args.get("forces") else { return Ok(None) };
-    let (text, log) = (|field: &str| forces.get(field).and_then(Value::as_str), places.wal());
+    let (text, log) = (|field: &str| forces.get(field).and_then(Value::as_str), paths.wal());
     let owner = run_blocking(move |_| Ok(wal::member_id(&log))).await?;
     let is_own = owner.is_none_or(|owner| text("id").and_then(EtcdId::parse) == Some(owner));
     Ok(is_own.then(|| text("place").unwrap_or_default()))
@@ -326,24 +325,24 @@ fn still_stopping_message(member: &Member, process: &Process) -> String {
 /// The member's process. If it was asked to stop, this first waits for it to exit.
 async fn process_after_pending_stop(
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
 ) -> Result<Option<Process>, Failure> {
     let Some(process) = running_process(member, STATUS_TIMEOUT).await? else { return Ok(None) };
-    if !stop_marker::was_asked_to_stop(places, process.pid).await? {
+    if !stop_marker::was_asked_to_stop(paths, process.pid).await? {
         return Ok(Some(process));
     }
-    close::close_connections_during(member, process.pid, wait_for_stopping_process(member, places))
+    close::close_connections_during(member, process.pid, wait_for_stopping_process(member, paths))
         .await
 }
 
 async fn wait_for_stopping_process(
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
 ) -> Result<Option<Process>, Failure> {
     let deadline = Instant::now() + EXIT_TIMEOUT;
     loop {
         let Some(process) = running_process(member, STATUS_TIMEOUT).await? else { return Ok(None) };
-        if !stop_marker::was_asked_to_stop(places, process.pid).await? {
+        if !stop_marker::was_asked_to_stop(paths, process.pid).await? {
             return Ok(Some(process));
         }
         if Instant::now() >= deadline {
@@ -378,7 +377,7 @@ async fn unmask_and_start(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
         Ok(done) => return Ok(done),
         Err(failure) => failure,
     };
-    let said = match mask_again(member, on.call.run).await {
+    let outcome = match mask_again(member, on.call.run).await {
         Ok(false) => return Err(failure),
         Ok(true) => format!(
             "The member was masked again, which does not cancel a start in progress. \
@@ -387,7 +386,7 @@ async fn unmask_and_start(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
         ),
         Err(why) => format!("The member could not be masked again: {}", why.message),
     };
-    let message = format!("{}. {said}", failure.message.trim_end_matches('.'));
+    let message = format!("{}. {outcome}", failure.message.trim_end_matches('.'));
     Err(Failure { message, ..failure })
 }
 
@@ -423,10 +422,10 @@ async fn ensure_no_operator_override(on: ActionContext<'_>) -> Result<(), Failur
 }
 
 async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let began = Instant::now();
-    let process = process_after_pending_stop(member, &places).await?;
-    let args = current_overrides(&places).await?.unwrap_or_default();
+    let process = process_after_pending_stop(member, &paths).await?;
+    let args = current_overrides(&paths).await?.unwrap_or_default();
     let joins = args.get("initial-cluster-state").is_some_and(|state| state == "existing");
     if let Some(process) = process {
         if joins && was_started_externally(&process, on.call.started_at).await? {
@@ -446,7 +445,7 @@ async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     }
     ensure_database_unused(member).await?;
     ensure_no_operator_override(on).await?;
-    let at = places.clone();
+    let at = paths.clone();
     let data = run_blocking(move |_| files::data_state(&at)).await?;
     if data != DataState::Present && !joins {
         let message = format!(
@@ -457,7 +456,7 @@ async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
     if data == DataState::Present {
-        ensure_not_forcing_new_cluster(on, &places).await?;
+        ensure_not_forcing_new_cluster(on, &paths).await?;
     }
     let limit = START_STOP_TIMEOUT.saturating_sub(began.elapsed()).max(STATUS_TIMEOUT);
     let ordered = service::start(member, &args, limit).await;
@@ -560,16 +559,16 @@ async fn process_despite_failed_start(
 async fn wait_for_process(member: &Member) -> Result<Process, Failure> {
     let began = Instant::now();
     loop {
-        let said = query_service_manager(member, STATUS_TIMEOUT).await?;
-        let patience = match said {
+        let state = query_service_manager(member, STATUS_TIMEOUT).await?;
+        let max_wait = match state {
             ReportedServiceState::Runs(process) => return Ok(process),
             ReportedServiceState::Changes => PENDING_START_TIMEOUT,
             ReportedServiceState::Nothing | ReportedServiceState::Unseen(_) => {
                 PROCESS_APPEAR_TIMEOUT
             }
         };
-        if began.elapsed() >= patience {
-            if let ReportedServiceState::Unseen(pid) = said {
+        if began.elapsed() >= max_wait {
+            if let ReportedServiceState::Unseen(pid) = state {
                 return Err(invisible_process_failure(member, "after the start", pid));
             }
             let message = format!(

@@ -72,7 +72,9 @@ impl CertificateFile {
         let pem = if is_kubeconfig(&path) { embedded_certificate(&content) } else { Some(content) };
         let der = pem.and_then(|pem| CertificateDer::from_pem_slice(&pem).ok());
         let parsed = der.as_deref().and_then(Certificate::parse);
-        let Some((parsed, (_, until))) = parsed.and_then(|one| Some((one, one.validity()?))) else {
+        let Some((parsed, (_, until))) =
+            parsed.and_then(|certificate| Some((certificate, certificate.validity()?)))
+        else {
             let message = format!("{} has no certificate that kubeadm can renew", path.display());
             return Err(Failure::new(ErrorKind::Invalid, message));
         };

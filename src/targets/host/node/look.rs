@@ -80,9 +80,9 @@ impl HostRequest for HostProbeRequest {
     ) -> Result<HostObservation, Failure> {
         let services = cluster.hosts.get(&self.0).map(|host| &host.services);
         let services = services.into_iter().flatten();
-        let looks =
+        let probes =
             services.map(async |(name, service)| (name, probe_service(name, service, limit).await));
-        let (services, disks) = join(join_all(looks), probe_disks(limit)).await;
+        let (services, disks) = join(join_all(probes), probe_disks(limit)).await;
         let mut seen = HostObservation { now: now(), disks, ..HostObservation::default() };
         let mut files: Vec<(String, PathBuf)> = DEFAULT_CERTIFICATE_PATHS
             .iter()

@@ -216,7 +216,7 @@ mod tests {
         };
         assert_eq!(limits.check_members(&cluster, &m1), Ok(()));
         let message = denied(|cluster| {
-            cluster.etcd.members[0].data_dir = "/var/lib/etcd/../../../etc".into()
+            cluster.etcd.members[0].data_dir = "/var/lib/etcd/../../../etc".into();
         });
         assert!(
             message.contains("/etc/quorate/agent.yaml") && message.contains("`paths`"),

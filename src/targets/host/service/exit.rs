@@ -57,7 +57,7 @@ impl WalChangeTimes {
         let newest = |extension: &str| {
             let such = entries.iter().filter(|it| it.extension().is_some_and(|e| e == extension));
             such.map(|path| change_time(path))
-                .try_fold(None, |all: Option<Time>, one| one.map(|one| all.max(Some(one))))
+                .try_fold(None, |all: Option<Time>, time| time.map(|time| all.max(Some(time))))
         };
         Ok(Self { directory: change_time(dir)?, log: newest("wal")?, spare: newest("tmp")? })
     }

@@ -341,12 +341,12 @@ pub(crate) fn remove_created_path(path: &Path) -> Result<bool, Failure> {
 }
 
 /// Whether a member's data is there.
-pub(crate) fn data_state(places: &MemberRunPaths) -> Result<DataState, Failure> {
-    if !exists(&places.data_dir)? {
+pub(crate) fn data_state(paths: &MemberRunPaths) -> Result<DataState, Failure> {
+    if !exists(&paths.data_dir)? {
         return Ok(DataState::Missing);
     }
-    let wal = places.wal();
-    if !exists(&places.data_dir.join("member"))? || !exists(&wal)? {
+    let wal = paths.wal();
+    if !exists(&paths.data_dir.join("member"))? || !exists(&wal)? {
         return Ok(DataState::Empty);
     }
     let logs = sorted_dir_entries(&wal)?

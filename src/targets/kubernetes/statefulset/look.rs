@@ -63,11 +63,11 @@ pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> Pod
         });
         Ok(join_all(each).await)
     });
-    let told = tokio::time::timeout(limit, asked).await;
-    let told = told.unwrap_or_else(|_| {
+    let pods = tokio::time::timeout(limit, asked).await;
+    let pods = pods.unwrap_or_else(|_| {
         Err(RequestFailure::timed_out(limit).to_failure("querying Kubernetes"))
     });
-    told.unwrap_or_else(|failure| {
+    pods.unwrap_or_else(|failure| {
         members
             .iter()
             .map(|_| {
@@ -77,19 +77,20 @@ pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> Pod
     })
 }
 
-/// Merges the pod and volume readings `told` into the members' evidence. The cluster's persistent volumes are listed
+/// Merges the pod and volume readings into the members' evidence. The cluster's persistent volumes are listed
 /// too, to show whether a volume was deleted, but only while some member reports no leader.
 pub(crate) async fn merge_pod_readings(
     cluster: &Cluster,
-    told: PodReadings,
+    pods: PodReadings,
     members: &mut EvidenceByMember,
 ) {
     let is_led = |name: &str| members.get(name)?.client.value()?.leader;
-    let is_well = cluster.etcd.members.iter().all(|one| is_led(one.name.as_str()).is_some());
-    let is_asked = !is_well && told.iter().any(|(process, _)| process.is_some());
+    let is_healthy =
+        cluster.etcd.members.iter().all(|member| is_led(member.name.as_str()).is_some());
+    let is_asked = !is_healthy && pods.iter().any(|(process, _)| process.is_some());
     let listed = async { if is_asked { Box::pin(list_volume_names(cluster)).await } else { None } };
     let attached = tokio::time::timeout(cluster.probe_timeout, listed).await.ok().flatten();
-    for (member, (process, mut data)) in cluster.etcd.members.iter().zip(told) {
+    for (member, (process, mut data)) in cluster.etcd.members.iter().zip(pods) {
         let Some(readings) = members.get_mut(&member.name) else { continue };
         if let ReadingValue::Known(data) = &mut data {
             data.attached.clone_from(&attached);
@@ -200,7 +201,7 @@ struct VolumeMetadata {
 /// The names of all persistent volumes, or `None` if they cannot be listed.
 async fn list_volume_names(cluster: &Cluster) -> Option<Vec<String>> {
     let (set, mut all) = (LiveStatefulSet::fetch(cluster).await.ok()?, Vec::new());
-    let take = |one: ListedVolume| all.push(one.metadata.name);
+    let take = |volume: ListedVolume| all.push(volume.metadata.name);
     let path = "/api/v1/persistentvolumes";
     api::list_paginated(&set.server.client, path, 500, cluster.probe_timeout, take).await.ok()?;
     Some(all)

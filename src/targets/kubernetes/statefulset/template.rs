@@ -24,7 +24,9 @@ fn command_and_args(container: &Json) -> impl Iterator<Item = &str> {
 
 /// Whether a container sets a flag or its variable to anything but `false`.
 pub(super) fn has_flag(container: &Json, flag: &str) -> bool {
-    let is_set = |one: &Json| one["name"] == env_var_for_flag(flag) && one["value"] != "false";
+    let is_set = |variable: &Json| {
+        variable["name"] == env_var_for_flag(flag) && variable["value"] != "false"
+    };
     let off = format!("{flag}=false");
     command_and_args(container)
         .any(|word| word.contains(&format!("-{flag}")) && !word.contains(&off))
@@ -33,7 +35,7 @@ pub(super) fn has_flag(container: &Json, flag: &str) -> bool {
 
 /// Whether a pod without data would bootstrap a new cluster, as far as the container's spec shows.
 pub(super) fn bootstraps_new_cluster(container: &Json) -> bool {
-    let values = array_items(&container["env"]).filter_map(|one| one["value"].as_str());
+    let values = array_items(&container["env"]).filter_map(|variable| variable["value"].as_str());
     container["envFrom"].is_null()
         && !command_and_args(container).chain(values).any(|word| word.contains("existing"))
 }
@@ -41,14 +43,15 @@ pub(super) fn bootstraps_new_cluster(container: &Json) -> bool {
 /// Whether the container's spec lists members as `NAME=URL`. With `initial-cluster-state=existing`, a pod without data
 /// then starts under its old member ID.
 pub(super) fn lists_peer_urls(container: &Json, members: &[Member]) -> bool {
-    let values = array_items(&container["env"]).filter_map(|one| one["value"].as_str());
-    let names = |word: &str| members.iter().any(|one| word.contains(&format!("{}=http", one.name)));
+    let values = array_items(&container["env"]).filter_map(|variable| variable["value"].as_str());
+    let names =
+        |word: &str| members.iter().any(|member| word.contains(&format!("{}=http", member.name)));
     command_and_args(container).chain(values).any(names)
 }
 
 /// Whether a container was created in the mode [`PodStartMode::Shut`].
 pub(super) fn is_shut(container: &Json) -> bool {
-    let values = array_items(&container["env"]).filter_map(|one| one["value"].as_str());
+    let values = array_items(&container["env"]).filter_map(|variable| variable["value"].as_str());
     command_and_args(container).chain(values).any(|word| word.ends_with(SHUT_STATE))
 }
 
@@ -115,19 +118,20 @@ pub(super) fn merge_external_changes(own: &Json, given: &Json, now: &Json) -> Js
         }
         // Match variables by name, and arguments by position.
         let was = |(at, item): (usize, &Json)| match item.get("name") {
-            Some(name) => array_items(own).find(|one| one["name"] == *name),
+            Some(name) => array_items(own).find(|entry| entry["name"] == *name),
             None => own.get(at),
         };
-        let put = array_items(given).enumerate().map(|one| (one.1, was(one)));
+        let put = array_items(given).enumerate().map(|entry| (entry.1, was(entry)));
         let mut put: Vec<_> = put.filter(|(item, was)| Some(*item) != *was).collect();
-        if !put.iter().all(|(item, _)| array_items(now).any(|one| one == *item)) {
+        if !put.iter().all(|(item, _)| array_items(now).any(|entry| entry == *item)) {
             let text = |item: &Json| item.get("value").unwrap_or(item).as_str().map(str::to_owned);
             put.retain(|(item, _)| !text(item).is_some_and(|text| text.ends_with("existing")));
         }
-        if !put.iter().any(|(item, _)| array_items(now).any(|one| one == *item)) {
+        if !put.iter().any(|(item, _)| array_items(now).any(|entry| entry == *item)) {
             return now.clone();
         }
-        let back = |item| put.iter().find(|(one, _)| *one == item).map_or(Some(item), |one| one.1);
+        let back =
+            |item| put.iter().find(|(entry, _)| *entry == item).map_or(Some(item), |entry| entry.1);
         array_items(now).filter_map(back).cloned().collect()
     };
     STARTUP_FIELDS.iter().map(|key| ((*key).to_owned(), field(key))).collect()
@@ -166,7 +170,8 @@ fn set_flag(container: &mut Json, flag: &str, value: &str) -> Result<(), String>
     }
     if !is_flag {
         // The last variable with a name wins, including over those from a ConfigMap.
-        let others = array_items(&container["env"]).filter(|one| one["name"] != name).cloned();
+        let others =
+            array_items(&container["env"]).filter(|variable| variable["name"] != name).cloned();
         container["env"] = others.chain([json!({"name": name, "value": value})]).collect();
     }
     Ok(())
@@ -198,10 +203,11 @@ mod tests {
         ]);
         assert_eq!(variables.unwrap()["env"], wanted);
         let script = |text: &str| joins(json!({"command": ["sh", "-c", text]}));
-        let told = script(r#"exec etcd --initial-cluster "${ALL}" --initial-cluster-state=$STATE"#);
+        let rendered =
+            script(r#"exec etcd --initial-cluster "${ALL}" --initial-cluster-state=$STATE"#);
         let wanted =
             json!([{"name": "STATE", "value": "existing"}, {"name": "ALL", "value": "a=x,b=y"}]);
-        assert_eq!(told.unwrap()["env"], wanted);
+        assert_eq!(rendered.unwrap()["env"], wanted);
         for own in [
             "exec etcd --initial-cluster-state new",
             "exec etcd --initial-cluster $ONE,$TWO",

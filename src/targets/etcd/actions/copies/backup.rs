@@ -51,11 +51,11 @@ pub(crate) fn scale_bytes(bytes: u64, factor: f64) -> u64 {
 fn free_space_on_host(
     store: &MemberBackupStore,
     retention: &Retention,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     factor: f64,
 ) -> Result<Vec<RunId>, Failure> {
-    let wal = places.wal_dir.as_deref().map_or(Ok(0), files::directory_bytes)?;
-    let needed = scale_bytes(files::directory_bytes(&places.data_dir)? + wal, factor);
+    let wal = paths.wal_dir.as_deref().map_or(Ok(0), files::directory_bytes)?;
+    let needed = scale_bytes(files::directory_bytes(&paths.data_dir)? + wal, factor);
     let lacking = needed.saturating_sub(files::free_bytes(&store.dir)?);
     Ok(store.free_disk_space(retention, lacking)?.unwrap_or_default())
 }
@@ -77,11 +77,11 @@ pub(crate) fn prune_backups_action() -> Action {
 }
 
 async fn prune_backups(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (store, places) =
+    let (store, paths) =
         (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
     let (retention, factor) = (retention_for(on), on.cluster.etcd.backups.min_free_factor);
     run_blocking(move |_| {
-        let removed = free_space_on_host(&store, &retention, &places, factor)?;
+        let removed = free_space_on_host(&store, &retention, &paths, factor)?;
         Ok(CallSuccess::new([removed_runs_field(&removed)], !removed.is_empty()))
     })
     .await
@@ -116,7 +116,7 @@ pub(crate) fn keep_backup_action() -> Action {
 }
 
 async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (backups, places) =
+    let (backups, paths) =
         (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
     let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
     let bytes = snapshot.get("bytes").cloned();
@@ -129,10 +129,10 @@ async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
     let retention = retention_for(on);
     run_blocking(move |_| {
-        backups.put(&places.snapshot(), &note)?;
-        remove_run_files(&places)?;
+        backups.put(&paths.snapshot(), &note)?;
+        remove_run_files(&paths)?;
         let mut gone = backups.remove_expired(&retention)?;
-        let for_space = free_space_on_host(&backups, &retention, &places, factor)?;
+        let for_space = free_space_on_host(&backups, &retention, &paths, factor)?;
         gone.extend(&for_space);
         let count = |runs: &[RunId]| int_value(runs.len());
         let fields = [
@@ -148,9 +148,9 @@ async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 }
 
 fn keep_backup_commands(on: ActionContext<'_>) -> Vec<String> {
-    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let (Ok(member), Ok(paths)) = (on.member(), on.data_paths()) else { return Vec::new() };
     let to = MemberBackupStore::for_member(on.cluster, member).backup_path(on.call.run);
-    vec![format!("mv {} {}", places.snapshot().display(), to.display())]
+    vec![format!("mv {} {}", paths.snapshot().display(), to.display())]
 }
 
 pub(crate) fn take_backup_action() -> Action {
@@ -175,13 +175,13 @@ pub(crate) fn take_backup_action() -> Action {
 }
 
 fn take_backup_commands(on: ActionContext<'_>) -> Vec<String> {
-    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let (Ok(member), Ok(paths)) = (on.member(), on.data_paths()) else { return Vec::new() };
     let from = MemberBackupStore::for_member(on.cluster, member).dir;
-    vec![format!("cp {}/<backup>.db {}", from.display(), places.snapshot().display())]
+    vec![format!("cp {}/<backup>.db {}", from.display(), paths.snapshot().display())]
 }
 
 async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (shelf, places) =
+    let (shelf, paths) =
         (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
     let wanted = on.call.text("backup").unwrap_or_default().to_owned();
     run_blocking(move |stop| {
@@ -197,8 +197,8 @@ async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
                 spoilt += 1;
                 continue;
             }
-            let (from, to) = (shelf.backup_path(note.run), places.snapshot());
-            files::make_dir(places.backup_dir())?;
+            let (from, to) = (shelf.backup_path(note.run), paths.snapshot());
+            files::make_dir(paths.backup_dir())?;
             files::remove_created_path(&to)?;
             fs::hard_link(&from, &to)
                 .or_else(|_| fs::copy(&from, &to).map(drop))
@@ -209,13 +209,13 @@ async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             } else {
                 format!("; skipped {}", text::count(spoilt, "newer corrupt backup"))
             };
-            let mut told = note.snapshot;
-            told["path"] = to.to_string_lossy().into();
-            told["backup_ms"] = note.at.0.into();
-            told["named"] = (!wanted.is_empty()).into();
-            told["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
+            let mut snapshot = note.snapshot;
+            snapshot["path"] = to.to_string_lossy().into();
+            snapshot["backup_ms"] = note.at.0.into();
+            snapshot["named"] = (!wanted.is_empty()).into();
+            snapshot["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
             return Ok(CallSuccess {
-                output: Value::from_json(&told).unwrap_or(Value::Null),
+                output: Value::from_json(&snapshot).unwrap_or(Value::Null),
                 changed: true,
             });
         }

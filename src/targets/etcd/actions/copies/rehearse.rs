@@ -47,9 +47,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REVISION_BUMP: i64 = 1_000_000_000;
 
 /// Removes the run's files for one member from the backup directory.
-pub(crate) fn remove_run_files(places: &MemberRunPaths) -> Result<(), Failure> {
-    files::remove_created_path(places.backup_dir())?;
-    places.backup_dir().parent().map(fs::remove_dir); // Fails harmlessly if it still holds another member's files.
+pub(crate) fn remove_run_files(paths: &MemberRunPaths) -> Result<(), Failure> {
+    files::remove_created_path(paths.backup_dir())?;
+    paths.backup_dir().parent().map(fs::remove_dir); // Fails harmlessly if it still holds another member's files.
     Ok(())
 }
 
@@ -156,16 +156,18 @@ async fn rehearse_restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
     let verified = verify_snapshot(on, &stage).await;
     stage.stop_copies_and_remove(1).await?;
     if verified.is_err() {
-        let places = on.data_paths()?;
-        run_blocking(move |_| remove_run_files(&places)).await?;
+        let paths = on.data_paths()?;
+        run_blocking(move |_| remove_run_files(&paths)).await?;
     }
     verified.map(|()| done_without_output(false))
 }
 
 async fn verify_snapshot(on: ActionContext<'_>, stage: &RehearsalDir) -> Result<(), Failure> {
     let int = |field| {
-        let told = on.call.args.get("snapshot").and_then(|told| told.get(field)?.as_int());
-        told.ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("`snapshot` has no `{field}`")))
+        let reported =
+            on.call.args.get("snapshot").and_then(|reported| reported.get(field)?.as_int());
+        reported
+            .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("`snapshot` has no `{field}`")))
     };
     let ground = ComparisonPoint { at: int("revision")?, compacted: int("compact_revision")? };
     let copy = stage.restore_first_copy(on, None).await?;
@@ -208,8 +210,8 @@ async fn run_drill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (behind, stage) = (voter_revision_gap(on.cluster).await, RehearsalDir::create(on).await?);
     let took = Box::pin(rehearse_rebuild(on, &stage, voters)).await;
     stage.stop_copies_and_remove(voters).await?;
-    let places = on.data_paths()?;
-    run_blocking(move |_| remove_run_files(&places)).await?;
+    let paths = on.data_paths()?;
+    run_blocking(move |_| remove_run_files(&paths)).await?;
     let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
     let figures = [("recovery_ms", took), ("loss_revisions", behind)];
     Ok(CallSuccess::new(figures.map(|(name, figure)| (name, Value::Int(figure))), false))
@@ -218,11 +220,12 @@ async fn run_drill(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 /// The revision gap between the most and least advanced voters that answer.
 async fn voter_revision_gap(cluster: &Cluster) -> i64 {
     let members = cluster.etcd.members.iter();
-    let told = join_all(
-        members.map(|one| fetch_member_status(cluster, &one.client, cluster.probe_timeout)),
+    let statuses = join_all(
+        members.map(|member| fetch_member_status(cluster, &member.client, cluster.probe_timeout)),
     )
     .await;
-    let at = || told.iter().flatten().filter(|one| !one.learner).map(|one| one.revision);
+    let at =
+        || statuses.iter().flatten().filter(|status| !status.learner).map(|status| status.revision);
     at().max().zip(at().min()).map_or(0, |(most, least)| most - least)
 }
 
@@ -256,7 +259,7 @@ async fn join_remaining_copies(
     first: &RunningScratchCopy,
     voters: i64,
 ) -> Result<(), Failure> {
-    let failed = |trouble: EtcdCallError| trouble.to_failure("querying the restored copy");
+    let failed = |error: EtcdCallError| error.to_failure("querying the restored copy");
     let mut api = EtcdConnection::connect(&cluster.etcd, &first.endpoint, true, RAFT_CALL_TIMEOUT)
         .await
         .map_err(failed)?;
@@ -327,7 +330,7 @@ async fn retry_while_child_runs<T, F: Future<Output = Result<T, EtcdCallError>>>
             }) => {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer.map_err(|trouble| trouble.to_failure(&copy.name)),
+            answer => return answer.map_err(|error| error.to_failure(&copy.name)),
         }
     }
 }

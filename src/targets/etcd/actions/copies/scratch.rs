@@ -57,11 +57,11 @@ pub(crate) fn scratch_start_action() -> Action {
 }
 
 fn scratch_start_commands(on: ActionContext<'_>) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
     vec![format!(
         "unshare --net {} --force-new-cluster --data-dir={}",
         on.cluster.etcd.tools.etcd.display(),
-        places.copied_data("scratch").display()
+        paths.copied_data("scratch").display()
     )]
 }
 
@@ -79,16 +79,16 @@ pub(crate) fn scratch_stop_action() -> Action {
 }
 
 fn scratch_stop_commands(on: ActionContext<'_>) -> Vec<String> {
-    let Ok(places) = on.data_paths() else { return Vec::new() };
-    vec![format!("rm -r {}", places.backup_dir().join("scratch").display())]
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
+    vec![format!("rm -r {}", paths.backup_dir().join("scratch").display())]
 }
 
 async fn stop_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let places = on.data_paths()?;
-    let copy = ScratchCopy::for_member(&places, on.member()?.name.as_str());
-    let ended = copy.stop_process().await? | force::stop_leftover_copy(&places, &copy.name).await?;
-    let dir = places.backup_dir().join("scratch");
-    let place = places.backup_dir().to_owned();
+    let paths = on.data_paths()?;
+    let copy = ScratchCopy::for_member(&paths, on.member()?.name.as_str());
+    let ended = copy.stop_process().await? | force::stop_leftover_copy(&paths, &copy.name).await?;
+    let dir = paths.backup_dir().join("scratch");
+    let place = paths.backup_dir().to_owned();
     if run_blocking(move |_| Ok(mounts::is_read_only(&place) || !files::exists(&place)?)).await? {
         return Ok(done_without_output(ended)); // Nothing can be removed, and the lock file cannot be created.
     }
@@ -99,8 +99,8 @@ async fn stop_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure
 }
 
 async fn start_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (cluster, member, places) = (on.cluster, on.member()?, on.data_paths()?);
-    let copy = ScratchCopy::for_member(&places, member.name.as_str());
+    let (cluster, member, paths) = (on.cluster, on.member()?, on.data_paths()?);
+    let copy = ScratchCopy::for_member(&paths, member.name.as_str());
     if let Some(done) = output_if_serving(cluster, &copy, false).await {
         return Ok(done);
     }
@@ -195,14 +195,14 @@ mod tests {
         let cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], tools);
         let call = mk_call("etcd.scratch_start", &[("member", Value::str("m2"))]);
         let cluster = Arc::new(cluster);
-        let places = MemberRunPaths::new(&cluster, cluster.member("m2").unwrap(), call.run);
-        fs::create_dir_all(places.copied_data("scratch").join("member")).unwrap();
+        let paths = MemberRunPaths::new(&cluster, cluster.member("m2").unwrap(), call.run);
+        fs::create_dir_all(paths.copied_data("scratch").join("member")).unwrap();
         let failure =
             start_scratch_copy(ActionContext { cluster: &cluster, call: &call }).await.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Tool);
-        let log = places.backup_dir().join("scratch.log").display().to_string();
-        for told in ["the copy of m2", "cannot be repaired: walpb: crc mismatch", &log] {
-            assert!(failure.message.contains(told), "{told}: {}", failure.message);
+        let log = paths.backup_dir().join("scratch.log").display().to_string();
+        for expected in ["the copy of m2", "cannot be repaired: walpb: crc mismatch", &log] {
+            assert!(failure.message.contains(expected), "{expected}: {}", failure.message);
         }
     }
 }

@@ -73,10 +73,10 @@ pub(crate) fn action() -> Action {
 }
 
 fn commands(on: ActionContext<'_>) -> Vec<String> {
-    let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let (Ok(member), Ok(paths)) = (on.member(), on.data_paths()) else { return Vec::new() };
     let scratch = on.call.text("of") == Some("scratch");
     let from = if scratch { "<scratch copy>" } else { &member.client };
-    let to = places.snapshot();
+    let to = paths.snapshot();
     vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
 }
 
@@ -108,18 +108,18 @@ pub(crate) fn snapshot_output_type() -> Type {
 /// Takes the snapshot and verifies it.
 async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let of = call.text("of").unwrap_or("member");
     let scratch = of == "scratch";
     let url = if scratch {
-        scratch::endpoint_starting_if_needed(cluster, &places, member.name.as_str()).await?
+        scratch::endpoint_starting_if_needed(cluster, &paths, member.name.as_str()).await?
     } else {
         member.client.clone()
     };
     // Detect an outdated etcdutl before any member is stopped.
     etcdutl::can_bump_revision(cluster).await?;
     let what = format!("taking a snapshot of {}", member.name);
-    let failed = |trouble| with_access_advice(trouble, cluster, member, scratch).to_failure(&what);
+    let failed = |error| with_access_advice(error, cluster, member, scratch).to_failure(&what);
     // Log in only if this is a disposable copy of the member (`scratch`), which is its own leader. A real member
     // without quorum cannot process a login.
     let mut api = EtcdConnection::connect(&cluster.etcd, &url, scratch, RAFT_CALL_TIMEOUT)
@@ -128,11 +128,11 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let status = api.status().await.map_err(failed)?;
 
     let v2_keys =
-        find_v2_keys(&places, &status).await?.then_some(("has_v2_keys", Value::Bool(true)));
+        find_v2_keys(&paths, &status).await?.then_some(("has_v2_keys", Value::Bool(true)));
 
-    let path = places.snapshot();
+    let path = paths.snapshot();
     let partial = path.with_extension("partial");
-    prepare_partial_file(places.backup_dir(), &partial).await?;
+    prepare_partial_file(paths.backup_dir(), &partial).await?;
     let finished = async {
         let (sha256, bytes) = stream_snapshot_to_file(&mut api, &partial, &what, failed).await?;
         let held = etcdutl::snapshot_status(cluster, &partial).await?;
@@ -149,7 +149,7 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         let Some(revision) = revision else { return files::remove_created_path(&from).map(drop) };
         files::remove_created_path(&to)?;
         files::rename(&from, &to)?;
-        retention::record_and_prune(&places, cluster_id, revision).ok(); // The next snapshot retries a failed cleanup.
+        retention::record_and_prune(&paths, cluster_id, revision).ok(); // The next snapshot retries a failed cleanup.
         Ok(())
     })
     .await?;
@@ -176,26 +176,26 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 
 /// Adds the remedy to an error that denies access.
 fn with_access_advice(
-    mut trouble: EtcdCallError,
+    mut error: EtcdCallError,
     cluster: &Cluster,
     member: &Member,
     scratch: bool,
 ) -> EtcdCallError {
-    if trouble.cause == UnknownReadingCause::Auth {
-        trouble.detail.push_str(&access_denied_advice(cluster, member, scratch));
+    if error.cause == UnknownReadingCause::Auth {
+        error.detail.push_str(&access_denied_advice(cluster, member, scratch));
         if cluster.etcd.auth.is_none() {
-            trouble.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
+            error.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
         }
     }
-    trouble
+    error
 }
 
 /// Whether the member holds v2 keys, which its snapshot lacks.
-async fn find_v2_keys(places: &MemberRunPaths, status: &MemberStatus) -> Result<bool, Failure> {
+async fn find_v2_keys(paths: &MemberRunPaths, status: &MemberStatus) -> Result<bool, Failure> {
     if !["3.4.", "3.5."].iter().any(|minor| status.version.starts_with(minor)) {
         return Ok(false);
     }
-    let (snap, wal) = (places.data_dir.join("member/snap"), places.wal());
+    let (snap, wal) = (paths.data_dir.join("member/snap"), paths.wal());
     run_blocking(move |stop| Ok(has_v2_keys(&snap, &wal, stop))).await
 }
 

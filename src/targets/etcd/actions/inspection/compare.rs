@@ -87,23 +87,23 @@ pub(crate) fn action() -> Action {
 
 async fn compare_members(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
-    let mut voice = connect_to_leader_or_voter(cluster, call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("comparing the members");
-    let revision = voice.api.linearizable_read().await.map_err(failed)?;
-    let index = voice.api.status().await.map_err(failed)?.raft_index;
-    let listed = voice.api.members().await.map_err(failed)?;
-    voice.names.match_by_address(&listed).await;
+    let mut endpoint = connect_to_leader_or_voter(cluster, call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("comparing the members");
+    let revision = endpoint.api.linearizable_read().await.map_err(failed)?;
+    let index = endpoint.api.status().await.map_err(failed)?.raft_index;
+    let listed = endpoint.api.members().await.map_err(failed)?;
+    endpoint.names.match_by_address(&listed).await;
     let voters: Vec<(MemberName, ListedMember)> = listed
         .into_iter()
-        .filter(|one| !one.learner)
-        .map(|one| (voice.names.name_or_peer_url(&one), one))
+        .filter(|voter| !voter.learner)
+        .map(|voter| (endpoint.names.name_or_peer_url(&voter), voter))
         .collect();
     let wanted = requested_members(call);
     let compared = voters
         .iter()
         .filter(|(name, _)| wanted.as_ref().is_none_or(|names| names.contains(name.as_str())));
     let answers = join_all(
-        compared.map(|(name, one)| read_member_hash(cluster, name, one, (revision, index))),
+        compared.map(|(name, voter)| read_member_hash(cluster, name, voter, (revision, index))),
     )
     .await;
     let all = answers.into_iter().collect::<Result<Vec<MemberHashResult>, Failure>>()?;
@@ -125,8 +125,15 @@ async fn compare_members(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
         ));
     }
     let sentinel_read = has_all
-        && members_serve_same_key(cluster, call, &mut voice.api, &voice.status, &all, revision)
-            .await?;
+        && members_serve_same_key(
+            cluster,
+            call,
+            &mut endpoint.api,
+            &endpoint.status,
+            &all,
+            revision,
+        )
+        .await?;
     Ok(CallSuccess {
         output: comparison_output(call, &voters, &all, revision, sentinel_read),
         changed: false,
@@ -145,7 +152,7 @@ async fn read_member_hash(
     (revision, index): (i64, u64),
 ) -> Result<MemberHashResult, Failure> {
     let url = member_client_url(cluster, name, listed)?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&format!("comparing {name}"));
+    let failed = |error: EtcdCallError| error.to_failure(&format!("comparing {name}"));
     let mut api = EtcdConnection::connect(&cluster.etcd, &url, true, RAFT_CALL_TIMEOUT)
         .await
         .map_err(failed)?;
@@ -258,12 +265,12 @@ async fn members_serve_same_key(
 }
 
 /// Makes the error retryable (`Moved`) if the member has not reached the revision or has compacted it.
-fn retryable_if_revision_moved(mut trouble: EtcdCallError) -> Failure {
+fn retryable_if_revision_moved(mut error: EtcdCallError) -> Failure {
     let moves = ["future revision", "has been compacted"];
-    if moves.iter().any(|text| trouble.detail.contains(text)) {
-        trouble.kind = ErrorKind::Moved;
+    if moves.iter().any(|text| error.detail.contains(text)) {
+        error.kind = ErrorKind::Moved;
     }
-    trouble.to_failure("reading a key to compare")
+    error.to_failure("reading a key to compare")
 }
 
 fn is_same_key_value(a: Option<&KeyValue>, b: Option<&KeyValue>) -> bool {

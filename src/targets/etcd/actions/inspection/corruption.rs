@@ -48,10 +48,11 @@ async fn find_corrupt_member(on: ActionContext<'_>) -> Result<CallSuccess, Failu
 
 /// Hashes every voter. Learners refuse the request, and do not count.
 async fn hash_voters(on: ActionContext<'_>) -> Result<VoterHashes, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let listed = voice.members().await?;
-    let voters = listed.iter().filter(|one| !one.learner);
-    let hashes = voters.map(|one| hash_voter(on.cluster, voice.names.name_or_peer_url(one), one));
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let listed = endpoint.members().await?;
+    let voters = listed.iter().filter(|voter| !voter.learner);
+    let hashes =
+        voters.map(|voter| hash_voter(on.cluster, endpoint.names.name_or_peer_url(voter), voter));
     join_all(hashes).await.into_iter().collect()
 }
 
@@ -62,7 +63,7 @@ async fn hash_voter(
 ) -> Result<(MemberName, StoreHash), Failure> {
     let url = member_client_url(cluster, &name, listed)?;
     let what = format!("hashing {name}");
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     let api = EtcdConnection::connect(&cluster.etcd, &url, true, RAFT_CALL_TIMEOUT).await;
     let mut api = api.map_err(failed)?;
     // The read waits until this member has applied every committed entry, so lag cannot look like a lost write.

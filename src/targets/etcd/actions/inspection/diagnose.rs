@@ -51,8 +51,8 @@ async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         return Ok(CallSuccess::new(output, false));
     }
     let asked = on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
-    let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
-    let found = diagnose(on.cluster, &heard, now());
+    let reports: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
+    let found = diagnose(on.cluster, &reports, now());
     let causes = found.causes.into_iter().map(Value::str).collect();
     let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
     Ok(CallSuccess::new(output, false))
@@ -63,12 +63,12 @@ async fn run_host_checks(
     member: &Member,
 ) -> (MemberName, Result<TimedHostReport, String>) {
     let began = now();
-    let question = MemberDiagnosticsRequest(member.name.clone());
+    let request = MemberDiagnosticsRequest(member.name.clone());
     let asked = tokio::time::timeout(
         HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE,
-        request_on_host(cluster, &member.host, question, HOST_CHECKS_TIMEOUT),
+        request_on_host(cluster, &member.host, request, HOST_CHECKS_TIMEOUT),
     );
-    let heard = match asked.await {
+    let report = match asked.await {
         Ok(Ok(MemberDiagnosticsReport { now: theirs, seen })) => Ok(TimedHostReport {
             ahead_ms: min_clock_offset_ms(began, theirs, now()),
             report: seen,
@@ -76,7 +76,7 @@ async fn run_host_checks(
         Ok(Err(failure)) => Err(failure.message),
         Err(_) => Err(format!("{} does not respond", member.host)),
     };
-    (member.name.clone(), heard)
+    (member.name.clone(), report)
 }
 
 /// The smallest clock offset, in milliseconds, that explains a remote time read between `began` and `ended`. Positive

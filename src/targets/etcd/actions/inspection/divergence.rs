@@ -60,7 +60,8 @@ async fn compare_hashes(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         Ok(found) => found,
         Err(failure) => return Ok(uncompared(&failure.message)),
     };
-    let voters: ComparedVoters = listed.iter().map(|(name, one)| (name.clone(), one.id)).collect();
+    let voters: ComparedVoters =
+        listed.iter().map(|(name, voter)| (name.clone(), voter.id)).collect();
     let first = hash_voters(on.cluster, cluster_id, &listed).await;
     if first.len() == voters.len() && is_unanimous(&first) {
         return judge_rounds(&voters, &first, &first);
@@ -74,10 +75,11 @@ async fn list_voters(
 ) -> Result<(EtcdId, Vec<(MemberName, ListedMember)>), Failure> {
     let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
     let ignored = on.call.args.get("ignore").and_then(Value::as_list).unwrap_or_default();
-    let voters = endpoint.members().await?.into_iter().filter(|one| !one.learner);
-    let named = voters.map(|one| (endpoint.names.name_or_peer_url(&one), one));
-    let counted =
-        named.filter(|(name, _)| ignored.iter().all(|one| one.as_str() != Some(name.as_str())));
+    let voters = endpoint.members().await?.into_iter().filter(|voter| !voter.learner);
+    let named = voters.map(|voter| (endpoint.names.name_or_peer_url(&voter), voter));
+    let counted = named.filter(|(name, _)| {
+        ignored.iter().all(|ignored_name| ignored_name.as_str() != Some(name.as_str()))
+    });
     Ok((endpoint.status.cluster_id, counted.collect()))
 }
 
@@ -95,7 +97,7 @@ async fn hash_voters(
     voters: &[(MemberName, ListedMember)],
 ) -> VoterHashes {
     let first: Vec<_> =
-        voters.iter().map(|(name, one)| catch_up(cluster, cluster_id, name, one)).collect();
+        voters.iter().map(|(name, voter)| catch_up(cluster, cluster_id, name, voter)).collect();
     // All first reads have ended before a second one begins.
     let second: Vec<_> = join_all(first).await.into_iter().flatten().map(read_again).collect();
     let read: Vec<_> = join_all(second).await.into_iter().flatten().collect();

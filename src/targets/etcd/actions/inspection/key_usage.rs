@@ -56,7 +56,7 @@ pub(crate) fn action() -> Action {
 async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let member = on.member()?;
     let what = format!("reading the keys of {}", member.name);
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     let api = EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT);
     let mut api = api.await.map_err(failed)?;
     let mut client = api.client().kv_client().max_decoding_message_size(PAGE_BYTES_MAX);
@@ -69,7 +69,7 @@ async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         };
         let request = client.get(range.from.clone(), Some(options));
         let page = match call_with_timeout(RAFT_CALL_TIMEOUT, request).await {
-            Err(trouble) if limit > 1 && trouble.detail.contains("message length too large") => {
+            Err(error) if limit > 1 && error.detail.contains("message length too large") => {
                 limit = 1;
                 continue;
             }
@@ -117,7 +117,7 @@ impl ScanRange {
     /// Continues after a page with the keys `first` to `last`, in a narrower range if this one `is_large`.
     fn continue_after(&mut self, first: &[u8], last: &[u8], is_large: bool) {
         if is_large {
-            let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+            let shared = first.iter().zip(last).take_while(|(left, right)| left == right).count();
             self.depth = shared.max(self.depth + 1).min(last.len());
         }
         self.from = [last, &[0]].concat();

@@ -28,13 +28,13 @@ pub(crate) fn action() -> Action {
 }
 
 async fn read_database_space(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, voice.api.client().status()).await;
-    let sizes = sizes.map_err(|trouble| trouble.to_failure("reading the database size"))?;
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let sizes = call_with_timeout(RAFT_CALL_TIMEOUT, endpoint.api.client().status()).await;
+    let sizes = sizes.map_err(|error| error.to_failure("reading the database size"))?;
     // etcd 3.6 and newer report the quota in their status.
     let quota = match sizes.db_size_quota() {
         quota @ 1.. => Some(quota),
-        _ => fetch_backend_quota(on.cluster, &voice.name).await,
+        _ => fetch_backend_quota(on.cluster, &endpoint.name).await,
     };
     let fields =
         [("bytes", Value::Int(sizes.db_size())), ("used", Value::Int(sizes.raft_used_db_size()))];

@@ -168,11 +168,11 @@ pub(in crate::host::actions) async fn replace_operator_mask(
 /// Restores the mask that an operator set before this run, and returns whether there was one. A member without data
 /// also keeps quorate's own mask, so that removing the operator's cannot start an empty member.
 pub(super) async fn restore_operator_mask(on: ActionContext<'_>) -> Result<bool, Failure> {
-    let places = on.data_paths()?;
-    if !has_operator_mask_marker(&places).await? {
+    let paths = on.data_paths()?;
+    if !has_operator_mask_marker(&paths).await? {
         return Ok(false);
     }
-    let data = run_blocking(move |_| files::data_state(&places)).await?;
+    let data = run_blocking(move |_| files::data_state(&paths)).await?;
     let and_ours = (data != DataState::Present).then_some(on.call.run);
     service::restore_manual_mask(on.member()?, and_ours).await.map(|()| true)
 }
@@ -190,8 +190,8 @@ pub(in crate::host::actions) async fn restore_operator_mask_if_unstarted(
     Ok(())
 }
 
-async fn has_operator_mask_marker(places: &MemberRunPaths) -> Result<bool, Failure> {
-    let path = places.operator_mask_marker();
+async fn has_operator_mask_marker(paths: &MemberRunPaths) -> Result<bool, Failure> {
+    let path = paths.operator_mask_marker();
     run_blocking(move |_| files::exists(&path)).await
 }
 

@@ -79,11 +79,11 @@ async fn probe_effect(
 pub(in crate::host::actions) async fn probe_earlier_stop(
     on: ActionContext<'_>,
     before: &Value,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let pid = before.get("pid").and_then(Value::as_int).and_then(|pid| u32::try_from(pid).ok());
-    let ends = probe_result_if_running(member, &places, patience);
+    let ends = probe_result_if_running(member, &paths, max_wait);
     let there = match confirmed_state(member, STATUS_TIMEOUT).await? {
         ConfirmedServiceState::Down => None,
         ConfirmedServiceState::Changes => ends.await?,
@@ -106,10 +106,10 @@ pub(in crate::host::actions) async fn probe_earlier_stop(
 /// the status to report for that stop.
 async fn probe_result_if_running(
     member: &Member,
-    places: &MemberRunPaths,
-    patience: Duration,
+    paths: &MemberRunPaths,
+    max_wait: Duration,
 ) -> Result<Option<InterruptedCallStatus>, Failure> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     loop {
         let process = match confirmed_state(member, STATUS_TIMEOUT).await? {
             ConfirmedServiceState::Down => return Ok(None),
@@ -118,7 +118,7 @@ async fn probe_result_if_running(
         };
         let name = &member.name;
         if let Some(process) = &process
-            && !stop_marker::was_asked_to_stop(places, process.pid).await?
+            && !stop_marker::was_asked_to_stop(paths, process.pid).await?
         {
             return Ok(Some(InterruptedCallStatus::not_done(format!(
                 "{name} runs as process {}",
@@ -149,7 +149,7 @@ fn stop_output(pid: Option<u32>, ended_by: &'static str) -> CallSuccess {
 }
 
 async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let process = match confirmed_state(member, STATUS_TIMEOUT).await? {
         ConfirmedServiceState::Down => {
             ensure_database_unused(member).await?;
@@ -167,14 +167,14 @@ async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     }
     // A process that was already asked to stop may have released its database lock. The check that it is the member's
     // process relies on that lock, so skip it.
-    if !stop_marker::was_asked_to_stop(&places, process.pid).await? {
+    if !stop_marker::was_asked_to_stop(&paths, process.pid).await? {
         service::ensure_member_process(member, &process).await?;
     }
     let has_crashed = service::has_just_crashed(member, &process).await;
     let done = close::close_connections_during(
         member,
         process.pid,
-        stop_and_await_exit(member, &places, &process),
+        stop_and_await_exit(member, &paths, &process),
     )
     .await?;
     Ok(if has_crashed { stop_output(Some(process.pid), "crash") } else { done })
@@ -200,12 +200,11 @@ async fn stop_starting_member(member: &Member) -> Result<CallSuccess, Failure> {
 /// Requests the stop and waits for the process to exit.
 async fn stop_and_await_exit(
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     process: &Process,
 ) -> Result<CallSuccess, Failure> {
-    let was_told = stop_marker::was_asked_to_stop(places, process.pid).await?;
-    stop_marker::record(places, service::pids_signalled_by_stop(member, process.pid).await?)
-        .await?;
+    let was_told = stop_marker::was_asked_to_stop(paths, process.pid).await?;
+    stop_marker::record(paths, service::pids_signalled_by_stop(member, process.pid).await?).await?;
     let ran = service::stop(member).await;
     if let Err(failure) = &ran
         && failure.kind != ErrorKind::Timeout
@@ -213,14 +212,14 @@ async fn stop_and_await_exit(
         // The stop command never ran, so remove the record that the process was told to stop, unless an earlier stop
         // wrote it.
         if !was_told {
-            stop_marker::remove_marker(places).await?;
+            stop_marker::remove_marker(paths).await?;
         }
         return Err(failure.clone());
     }
     let deadline = Instant::now() + EXIT_TIMEOUT;
     loop {
-        let said = query_service_manager(member, STATUS_TIMEOUT).await?;
-        match &said {
+        let state = query_service_manager(member, STATUS_TIMEOUT).await?;
+        match &state {
             ReportedServiceState::Nothing => break,
             // The process was visible before the stop, so it has exited even if its pid is still reported.
             ReportedServiceState::Unseen(pid) if *pid == process.pid => break,
@@ -234,7 +233,7 @@ async fn stop_and_await_exit(
                 let message = format!("{}{by}", failure.message);
                 return Err(Failure { message, ..failure.clone() });
             }
-            if let ReportedServiceState::Unseen(pid) = said {
+            if let ReportedServiceState::Unseen(pid) = state {
                 return Err(invisible_process_failure(member, "after the stop", pid));
             }
             let message = format!(

@@ -7,7 +7,7 @@
 //!
 //! quorate therefore blocks starts with a drop-in whose assertion always fails ([`drop_in`]). A second drop-in disables
 //! the start timeout and SIGKILL. quorate requests starts and stops without waiting, and reads the result from the
-//! processes ([`shown`]).
+//! processes ([`properties`]).
 
 mod arguments;
 mod drop_in;
@@ -36,14 +36,15 @@ use quorate_domain::{
 };
 
 async fn status_from_properties(
-    shown: UnitProperties,
+    properties: UnitProperties,
     limit: Duration,
 ) -> Result<ReportedServiceState, Failure> {
-    let mut says = shown.service_state(limit).await?;
+    let mut says = properties.service_state(limit).await?;
     if let ReportedServiceState::Runs(process) = &mut says {
         // Report the running process even if the unit's files are unreadable.
-        process.forces =
-            force_source_from_properties(shown, String::new(), limit).await.unwrap_or_default();
+        process.forces = force_source_from_properties(properties, String::new(), limit)
+            .await
+            .unwrap_or_default();
     }
     Ok(says)
 }
@@ -56,25 +57,25 @@ async fn manager_environment(limit: Duration) -> Result<String, Failure> {
 }
 
 async fn force_source_from_properties(
-    shown: UnitProperties,
+    properties: UnitProperties,
     inherited: String,
     limit: Duration,
 ) -> Result<Option<String>, Failure> {
-    let at = Path::new("/etc/systemd/system").join(shown.id());
+    let at = Path::new("/etc/systemd/system").join(properties.id());
     files::blocking_read_with_timeout(&at, limit, move |_| {
-        Ok(UnitStartConfig::from_properties(shown, &inherited).force_new_cluster_source())
+        Ok(UnitStartConfig::from_properties(properties, &inherited).force_new_cluster_source())
     })
     .await
 }
 
 async fn dir_mismatch_from_properties(
-    shown: UnitProperties,
+    properties: UnitProperties,
     member: &Member,
     limit: Duration,
 ) -> Result<Option<String>, Failure> {
     let (dir, log) = (member.data_dir.clone(), member.wal_dir.clone());
     files::blocking_read_with_timeout(&member.data_dir, limit, move |_| {
-        Ok(UnitStartConfig::from_properties(shown, "").data_dir_mismatch(&dir, log.as_deref()))
+        Ok(UnitStartConfig::from_properties(properties, "").data_dir_mismatch(&dir, log.as_deref()))
     })
     .await
 }
@@ -82,14 +83,14 @@ async fn dir_mismatch_from_properties(
 /// Writes the drop-in that disables timeouts, for a stopped member that is about to get overrides and start. One reload
 /// then loads both this drop-in and the overrides.
 async fn prepare_start(unit: &SystemdUnit) -> Result<(), Failure> {
-    let shown = read_unit_properties(unit, STATUS_TIMEOUT).await?;
+    let properties = read_unit_properties(unit, STATUS_TIMEOUT).await?;
     let is_down =
-        matches!(shown.service_state(STATUS_TIMEOUT).await, Ok(ReportedServiceState::Nothing));
-    if is_down && arguments::ensure_overrides_applicable(unit, &shown).await.is_ok() {
+        matches!(properties.service_state(STATUS_TIMEOUT).await, Ok(ReportedServiceState::Nothing));
+    if is_down && arguments::ensure_overrides_applicable(unit, &properties).await.is_ok() {
         drop_in::write_without_reload(
-            &shown,
+            &properties,
             DropIn::Patience,
-            no_timeout_drop_in_text(shown.id()),
+            no_timeout_drop_in_text(properties.id()),
         )
         .await?;
     }
@@ -99,9 +100,9 @@ async fn prepare_start(unit: &SystemdUnit) -> Result<(), Failure> {
 /// Creates a directory for the unit's user, if it names one. `install` resolves the user name, which a statically
 /// linked program cannot do.
 async fn create_dir_for_unit_user(unit: &SystemdUnit, dir: &Path) -> Result<(), Failure> {
-    let shown = read_unit_properties(unit, STATUS_TIMEOUT).await?;
-    let user = shown.get("User");
-    if user.is_empty() || shown.get("DynamicUser") == "yes" {
+    let properties = read_unit_properties(unit, STATUS_TIMEOUT).await?;
+    let user = properties.get("User");
+    if user.is_empty() || properties.get("DynamicUser") == "yes" {
         return Ok(());
     }
     let dir = dir.to_string_lossy();
@@ -113,12 +114,12 @@ async fn create_dir_for_unit_user(unit: &SystemdUnit, dir: &Path) -> Result<(), 
 /// ready, which can happen before the file is verified. It happens only once per start, so one retry is enough.
 async fn disable_unit_timeouts(unit: &SystemdUnit) -> Result<(), Failure> {
     let put = async || {
-        let shown = read_unit_properties(unit, STATUS_TIMEOUT).await?;
+        let properties = read_unit_properties(unit, STATUS_TIMEOUT).await?;
         drop_in::install_and_load(
             unit,
-            &shown,
+            &properties,
             DropIn::Patience,
-            no_timeout_drop_in_text(shown.id()),
+            no_timeout_drop_in_text(properties.id()),
         )
         .await
     };
@@ -135,8 +136,8 @@ async fn disable_unit_timeouts(unit: &SystemdUnit) -> Result<(), Failure> {
 /// systemd would refuse to start the socket, because its service is running. Errors are ignored, because the member
 /// also serves without the socket.
 async fn restart_failed_sockets(unit: &SystemdUnit) {
-    let Ok(shown) = read_unit_properties(unit, STATUS_TIMEOUT).await else { return };
-    for name in shown.activation_sockets() {
+    let Ok(properties) = read_unit_properties(unit, STATUS_TIMEOUT).await else { return };
+    for name in properties.activation_sockets() {
         let socket = SystemdUnit { name: name.to_owned(), ..unit.clone() };
         if read_unit_properties(&socket, STATUS_TIMEOUT)
             .await
@@ -149,8 +150,8 @@ async fn restart_failed_sockets(unit: &SystemdUnit) {
 }
 
 /// Whether the unit is active, with no start or stop pending.
-fn is_active_without_job(shown: &UnitProperties) -> bool {
-    shown.get("ActiveState") == "active" && !shown.has_job()
+fn is_active_without_job(properties: &UnitProperties) -> bool {
+    properties.get("ActiveState") == "active" && !properties.has_job()
 }
 
 /// Removes the drop-in that disables timeouts from a member that is still running. The unit deletes that file itself

@@ -64,18 +64,20 @@ impl Platform for SystemdUnit {
         limit: Duration,
     ) -> Result<ReportedServiceState, Failure> {
         match running::lookup_cached_properties(self, limit).await? {
-            UnitCacheLookup::Holds(shown) => match status_from_properties(shown, limit).await? {
-                runs @ ReportedServiceState::Runs(_) => Ok(runs),
-                ReportedServiceState::Nothing
-                | ReportedServiceState::Changes
-                | ReportedServiceState::Unseen(_) => self.query_status(member, limit).await,
-            },
-            UnitCacheLookup::Outdated(reloaded) => {
-                let shown = read_unit_properties(self, limit).await?;
-                if let Some(reloaded) = reloaded {
-                    running::cache_properties(self, shown.clone(), reloaded, limit).await;
+            UnitCacheLookup::Holds(properties) => {
+                match status_from_properties(properties, limit).await? {
+                    runs @ ReportedServiceState::Runs(_) => Ok(runs),
+                    ReportedServiceState::Nothing
+                    | ReportedServiceState::Changes
+                    | ReportedServiceState::Unseen(_) => self.query_status(member, limit).await,
                 }
-                status_from_properties(shown, limit).await
+            }
+            UnitCacheLookup::Outdated(reloaded) => {
+                let properties = read_unit_properties(self, limit).await?;
+                if let Some(reloaded) = reloaded {
+                    running::cache_properties(self, properties.clone(), reloaded, limit).await;
+                }
+                status_from_properties(properties, limit).await
             }
         }
     }
@@ -89,7 +91,7 @@ impl Platform for SystemdUnit {
     async fn was_restarted(&self) -> Result<bool, Failure> {
         Ok(read_unit_properties(self, STATUS_TIMEOUT)
             .await
-            .is_ok_and(|shown| shown.was_restarted()))
+            .is_ok_and(|properties| properties.was_restarted()))
     }
 
     async fn recorded_exit(&self, limit: Duration) -> Result<Option<MemberExit>, Failure> {
@@ -102,19 +104,20 @@ impl Platform for SystemdUnit {
         member: &Member,
         run: RunId,
     ) -> Result<ServiceStartSettings, Failure> {
-        let shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
-        let by = if shown.is_masked() { None } else { drop_in::blocking_run(&shown).await? };
-        let refused = arguments::ensure_overrides_applicable(self, &shown)
+        let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        let by =
+            if properties.is_masked() { None } else { drop_in::blocking_run(&properties).await? };
+        let refused = arguments::ensure_overrides_applicable(self, &properties)
             .await
             .err()
-            .filter(|_| !shown.is_masked());
-        let next = shown.clone();
+            .filter(|_| !properties.is_masked());
+        let next = properties.clone();
         let (name, forces, quota) = files::run_blocking(move |_| {
             let next = UnitStartConfig::from_properties(next, "");
             Ok((next.member_name(), next.force_new_cluster_source(), next.backend_quota_bytes()))
         })
         .await?;
-        let is_root = matches!(shown.get("User"), "" | "root");
+        let is_root = matches!(properties.get("User"), "" | "root");
         let bare = if is_root { None } else { joiner::data_dir_permission_problem(member).await };
         Ok(ServiceStartSettings {
             quota,
@@ -122,22 +125,25 @@ impl Platform for SystemdUnit {
                 .map(|failure| failure.message)
                 .or_else(|| joiner::join_obstacle(member, name, forces))
                 .or(bare),
-            masked: Some(shown.is_masked() || by.is_some()),
-            concealed: shown.is_masked(),
-            restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())
-                && shown.get("Result") != "timeout",
+            masked: Some(properties.is_masked() || by.is_some()),
+            concealed: properties.is_masked(),
+            restarts: (properties.get("SubState").starts_with("auto-restart")
+                || properties.was_restarted())
+                && properties.get("Result") != "timeout",
             left_by: by.filter(|by| *by != run.to_string()),
-            disabled: Some(shown.get("UnitFileState") == "disabled"),
-            failed: shown.exit_error_message(),
-            exit_error: shown.logged_exit_error().await,
-            stopped: shown.get("ActiveState") == "inactive" && shown.get("Result") == "success",
+            disabled: Some(properties.get("UnitFileState") == "disabled"),
+            failed: properties.exit_error_message(),
+            exit_error: properties.logged_exit_error().await,
+            stopped: properties.get("ActiveState") == "inactive"
+                && properties.get("Result") == "success",
         })
     }
 
     async fn joins_at_next_start(&self, limit: Duration) -> Result<Option<bool>, Failure> {
-        let shown = read_unit_properties(self, limit).await?;
-        let at = Path::new("/etc/systemd/system").join(shown.id());
-        let read = move |_: &_| Ok(UnitStartConfig::from_properties(shown, "").joins_cluster());
+        let properties = read_unit_properties(self, limit).await?;
+        let at = Path::new("/etc/systemd/system").join(properties.id());
+        let read =
+            move |_: &_| Ok(UnitStartConfig::from_properties(properties, "").joins_cluster());
         files::blocking_read_with_timeout(&at, limit, read).await
     }
 
@@ -162,9 +168,9 @@ impl Platform for SystemdUnit {
 
     /// The member's peer client certificate and key, if its settings name them.
     async fn peer_cert_and_key(&self, member: &Member) -> Result<Option<CertAndKey>, Failure> {
-        let shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
         files::blocking_read_with_timeout(&member.data_dir, STATUS_TIMEOUT, move |_| {
-            Ok(UnitStartConfig::from_properties(shown, "").peer_cert_and_key())
+            Ok(UnitStartConfig::from_properties(properties, "").peer_cert_and_key())
         })
         .await
     }
@@ -172,17 +178,18 @@ impl Platform for SystemdUnit {
     /// Checks that a repair could manage the unit. It assumes that no run is active, so it also fails for a run's leftover
     /// drop-ins. Returns any caveats as a message suffix.
     async fn check_manageable(&self, member: &Member, limit: Duration) -> Result<String, Failure> {
-        let shown = read_unit_properties(self, limit).await?;
-        let id = shown.id();
+        let properties = read_unit_properties(self, limit).await?;
+        let id = properties.id();
         let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
         let message = if !rustix::process::geteuid().is_root() {
             format!(
                 "quorate is not running as root on this host, so it cannot stop or mask {id}. Set `become: [sudo, -n]` for \
                  this host, and allow `quorate agent` in its sudoers"
             )
-        } else if let Some(left) = shown.drop_ins().find(|one| left.iter().any(|path| path == one))
+        } else if let Some(left) =
+            properties.drop_ins().find(|file| left.iter().any(|path| path == file))
         {
-            let run = drop_in::blocking_run(&shown).await?;
+            let run = drop_in::blocking_run(&properties).await?;
             let run = run.map_or_else(|| "a run".to_owned(), shorten_run_id);
             format!(
                 "{run} left the drop-in {left} in place. This is expected if `quorate runs` shows that the run is still \
@@ -191,12 +198,13 @@ impl Platform for SystemdUnit {
                  cluster",
                 left = left.display()
             )
-        } else if shown.is_masked() {
+        } else if properties.is_masked() {
             format!("{id} is masked and cannot be started. Run `systemctl unmask {id}`")
-        } else if shown.get("UnitFileState") == "disabled" {
+        } else if properties.get("UnitFileState") == "disabled" {
             format!("{id} is disabled and will not start at boot. Run `systemctl enable {id}`")
-        } else if let Some(key) =
-            ["RefuseManualStart", "RefuseManualStop"].iter().find(|key| shown.get(key) == "yes")
+        } else if let Some(key) = ["RefuseManualStart", "RefuseManualStop"]
+            .iter()
+            .find(|key| properties.get(key) == "yes")
         {
             format!("{id} has {key}=yes, so systemd would refuse a repair. Remove that setting")
         } else if let Some(folder) = left[0].ancestors().skip(1).find(|folder| folder.exists())
@@ -207,17 +215,21 @@ impl Platform for SystemdUnit {
                  mount the file system read-write",
                 folder.display()
             )
-        } else if let Some(place) =
-            force_source_from_properties(shown.clone(), manager_environment(limit).await?, limit)
-                .await?
+        } else if let Some(place) = force_source_from_properties(
+            properties.clone(),
+            manager_environment(limit).await?,
+            limit,
+        )
+        .await?
         {
             format!("{id} would be started with --force-new-cluster ({place}). Remove the flag")
-        } else if let Some(why) = dir_mismatch_from_properties(shown.clone(), member, limit).await?
+        } else if let Some(why) =
+            dir_mismatch_from_properties(properties.clone(), member, limit).await?
         {
             why
         } else {
-            arguments::ensure_overrides_applicable(self, &shown).await?;
-            return Ok(shown.bound_units_suffix());
+            arguments::ensure_overrides_applicable(self, &properties).await?;
+            return Ok(properties.bound_units_suffix());
         };
         Err(Failure::new(ErrorKind::Invalid, message))
     }
@@ -284,20 +296,20 @@ impl Platform for SystemdUnit {
         masked: Option<bool>,
         run: RunId,
     ) -> Result<bool, Failure> {
-        let shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
-        if shown.get("UnitFileState") == "masked-runtime" {
+        let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        if properties.get("UnitFileState") == "masked-runtime" {
             systemctl(&["mask", "--", &self.name], STATUS_TIMEOUT).await?;
         }
-        if shown.is_masked() {
+        if properties.is_masked() {
             return Ok(false);
         }
         // A running member is about to be stopped, which needs the drop-in that disables SIGKILL. Write it now, so that one
         // reload loads it together with the start-blocking drop-in. `stop` verifies that it was loaded.
-        if is_active_without_job(&shown) {
+        if is_active_without_job(&properties) {
             drop_in::write_without_reload(
-                &shown,
+                &properties,
                 DropIn::Patience,
-                no_timeout_drop_in_text(shown.id()),
+                no_timeout_drop_in_text(properties.id()),
             )
             .await
             .ok();
@@ -321,8 +333,8 @@ impl Platform for SystemdUnit {
 
     /// Whether quorate's start-blocking drop-in or a mask prevents all starts.
     async fn is_masked_or_blocked(&self, limit: Duration) -> Result<Option<bool>, Failure> {
-        let shown = read_unit_properties(self, limit).await?;
-        Ok(Some(shown.is_masked() || is_block_effective(&shown).await?))
+        let properties = read_unit_properties(self, limit).await?;
+        Ok(Some(properties.is_masked() || is_block_effective(&properties).await?))
     }
 
     /// Whether quorate's start-blocking drop-in is in effect, regardless of an operator's mask.
@@ -332,17 +344,17 @@ impl Platform for SystemdUnit {
 
     /// Whether the unit has no processes, and quorate's start-blocking drop-in will refuse any queued start.
     async fn is_stopped_and_blocked(&self) -> Result<bool, Failure> {
-        let shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
-        let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
+        let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        let rests = matches!(properties.get("ActiveState"), "inactive" | "failed");
         Ok(rests
-            && is_block_effective(&shown).await?
-            && shown.cgroup_pids(STATUS_TIMEOUT).await?.is_empty())
+            && is_block_effective(&properties).await?
+            && properties.cgroup_pids(STATUS_TIMEOUT).await?.is_empty())
     }
 
     /// The run that blocks the unit. `None` if there is none, or if an operator masked the unit, which takes precedence.
     async fn blocking_run(&self) -> Result<Option<String>, Failure> {
-        let shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
-        if shown.is_masked() { Ok(None) } else { drop_in::blocking_run(&shown).await }
+        let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        if properties.is_masked() { Ok(None) } else { drop_in::blocking_run(&properties).await }
     }
 
     /// Removes quorate's start-blocking drop-in unless another run wrote it, and returns whether it did. This also works
@@ -390,12 +402,12 @@ impl Platform for SystemdUnit {
     /// A message if a start would use other directories than the inventory names. This first reloads changed unit files, as
     /// a start does.
     async fn data_dir_mismatch(&self, member: &Member) -> Result<Option<String>, Failure> {
-        let mut shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
-        if shown.get("NeedDaemonReload") == "yes" {
+        let mut properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
+        if properties.get("NeedDaemonReload") == "yes" {
             drop_in::daemon_reload().await?;
-            shown = read_unit_properties(self, STATUS_TIMEOUT).await?;
+            properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
         }
-        dir_mismatch_from_properties(shown, member, STATUS_TIMEOUT).await
+        dir_mismatch_from_properties(properties, member, STATUS_TIMEOUT).await
     }
 
     async fn make_data_dir(&self, member: &Member) -> Result<(), Failure> {
@@ -447,11 +459,12 @@ impl Platform for SystemdUnit {
 
     /// A message suffix that explains why the unit is not running. Empty if systemd cannot be queried.
     async fn not_running_suffix(&self) -> Result<String, Failure> {
-        let Ok(shown) = read_unit_properties(self, STATUS_TIMEOUT).await else {
+        let Ok(properties) = read_unit_properties(self, STATUS_TIMEOUT).await else {
             return Ok(String::new());
         };
-        let error = shown.logged_exit_error().await.map(|error| format!(". etcd logged: {error}"));
-        Ok(error.unwrap_or_default() + &shown.not_running_suffix())
+        let error =
+            properties.logged_exit_error().await.map(|error| format!(". etcd logged: {error}"));
+        Ok(error.unwrap_or_default() + &properties.not_running_suffix())
     }
 
     fn pid_source(&self, name: &MemberName) -> (String, &'static str) {

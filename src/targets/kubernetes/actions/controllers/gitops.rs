@@ -95,9 +95,9 @@ fn parse_argo_instance(text: &str) -> NamespacedName<'_> {
 
 /// Whether an Argo CD application lists the workload among its resources.
 fn application_lists_workload(application: &Json, workload: &Json) -> bool {
-    application["status"]["resources"].as_array().into_iter().flatten().any(|one| {
-        one["kind"] == workload["kind"]
-            && ["namespace", "name"].iter().all(|key| one[key] == workload["metadata"][key])
+    application["status"]["resources"].as_array().into_iter().flatten().any(|resource| {
+        resource["kind"] == workload["kind"]
+            && ["namespace", "name"].iter().all(|key| resource[key] == workload["metadata"][key])
     })
 }
 
@@ -147,8 +147,12 @@ impl GitOpsDeployerKind {
         let mut found = self
             .list(on, &format!("?fieldSelector=metadata.name%3D{}", validate_object_name(own)?))
             .await?;
-        found.retain(|one| namespace.is_none_or(|it| one.object["metadata"]["namespace"] == it));
-        found.retain(|one| named.is_some() || application_lists_workload(&one.object, workload));
+        found.retain(|candidate| {
+            namespace.is_none_or(|it| candidate.object["metadata"]["namespace"] == it)
+        });
+        found.retain(|candidate| {
+            named.is_some() || application_lists_workload(&candidate.object, workload)
+        });
         let refused = |why: &str| {
             let message = format!(
                 "{} deploys the workload through {}/{own}, {why}",
@@ -171,10 +175,10 @@ impl GitOpsDeployerKind {
         let status = &deployer["status"];
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         if status["operationState"]["phase"] == "Running"
-            || conditions.any(|one| {
-                one["type"] == "Reconciling"
-                    && one["status"] == "True"
-                    && one["reason"] != "ProgressingWithRetry"
+            || conditions.any(|condition| {
+                condition["type"] == "Reconciling"
+                    && condition["status"] == "True"
+                    && condition["reason"] != "ProgressingWithRetry"
             })
         {
             return refused("and is currently reconciling it");
@@ -239,12 +243,12 @@ pub(in crate::kubernetes) async fn resume(
     for deployer in &DEPLOYERS {
         match deployer.list(on, "").await {
             Ok(found) => {
-                for one in found {
-                    all.push(remove_pause_markers(&one, &run).await);
+                for paused in found {
+                    all.push(remove_pause_markers(&paused, &run).await);
                 }
             }
             Err(failure) => all.push(Err(failure)),
         }
     }
-    all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+    all.into_iter().try_fold(false, |changed, result| Ok(changed | result?))
 }

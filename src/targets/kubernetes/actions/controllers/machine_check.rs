@@ -151,7 +151,7 @@ pub(super) async fn resume_checks(cluster: &Cluster, run: &str) -> Result<bool, 
     for check in list_all_checks(cluster).await? {
         results.push(remove_pause_markers(&check, run).await);
     }
-    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+    results.into_iter().try_fold(false, |changed, result| Ok(changed | result?))
 }
 
 fn display_name(check: &FetchedObject) -> String {
@@ -166,7 +166,7 @@ fn conditions(object: &Json) -> impl Iterator<Item = &Json> {
 }
 
 fn has_condition(object: &Json, condition: &str, status: &str) -> bool {
-    conditions(object).any(|one| one["type"] == condition && one["status"] == status)
+    conditions(object).any(|entry| entry["type"] == condition && entry["status"] == status)
 }
 
 /// Whether a health check has asked the machine's owner, such as a `MachineSet`, to replace it. The request is void
@@ -179,8 +179,9 @@ fn is_replacement_requested(machine: &Json) -> bool {
 /// The reason that the machine's owning controller gives for refusing to replace it, for example that it is the only
 /// control plane or that etcd needs it for quorum.
 fn owner_refusal_message(machine: &Json) -> Option<&str> {
-    let refusal = conditions(machine)
-        .find(|one| one["type"] == "OwnerRemediated" && one["reason"] == "CannotBeRemediated")?;
+    let refusal = conditions(machine).find(|entry| {
+        entry["type"] == "OwnerRemediated" && entry["reason"] == "CannotBeRemediated"
+    })?;
     is_replacement_requested(machine).then(|| refusal["message"].as_str().unwrap_or_default())
 }
 

@@ -60,12 +60,12 @@ pub(super) async fn pause_covering_checks(
     }
     let mut checks = Vec::new();
     for check in all.iter().filter(|check| selector_matches(&check.object, &node.object)) {
-        let mut told = pause_check(check, kept).await?;
+        let mut status = pause_check(check, kept).await?;
         if has_remediation_timed_out(&check.object, node.name()) {
             let why = "timed out remediating the node, and the remediation may still be running";
-            told.doubt = Some(UnconfirmedPause::Lasting(why.into()));
+            status.doubt = Some(UnconfirmedPause::Lasting(why.into()));
         }
-        checks.push(told);
+        checks.push(status);
     }
     Ok(checks)
 }
@@ -118,9 +118,11 @@ fn nodes_under_remediation(check: &Json) -> Vec<&str> {
 /// Whether all of a check's remediations of the node have timed out. That state lasts until the node is healthy.
 fn has_remediation_timed_out(check: &Json, node: &str) -> bool {
     let mut unhealthy = check["status"]["unhealthyNodes"].as_array().into_iter().flatten();
-    let begun =
-        unhealthy.find(|one| one["name"] == node).and_then(|one| one["remediations"].as_array());
-    begun.is_some_and(|all| !all.is_empty() && all.iter().all(|one| one["timedOut"].is_string()))
+    let begun = unhealthy
+        .find(|entry| entry["name"] == node)
+        .and_then(|entry| entry["remediations"].as_array());
+    begun
+        .is_some_and(|all| !all.is_empty() && all.iter().all(|entry| entry["timedOut"].is_string()))
 }
 
 fn unconfirmed_pause_reason(check: &Json, is_leased: bool) -> Option<String> {
@@ -143,10 +145,10 @@ async fn set_pause_request(
 ) -> Result<bool, Failure> {
     let change = |object: &Json| {
         let mut all = object["spec"]["pauseRequests"].as_array().cloned().unwrap_or_default();
-        if all.iter().any(|one| one == holder) == is_wanted {
+        if all.iter().any(|entry| entry == holder) == is_wanted {
             return Ok(None);
         }
-        all.retain(|one| one != holder);
+        all.retain(|entry| entry != holder);
         all.extend(is_wanted.then(|| json!(holder)));
         Ok(Some(json!({"spec": {"pauseRequests": (!all.is_empty()).then_some(all)}})))
     };
@@ -162,5 +164,5 @@ pub(super) async fn remove_pause_requests(
     for check in list_checks(server).await? {
         results.push(set_pause_request(&check, holder, false).await);
     }
-    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+    results.into_iter().try_fold(false, |changed, result| Ok(changed | result?))
 }

@@ -261,7 +261,7 @@ async fn resume(on: ActionContext<'_>) -> Result<bool, Failure> {
         Ok(None) => {}
         Err(failure) => all.push(Err(failure)),
     }
-    all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+    all.into_iter().try_fold(false, |changed, result| Ok(changed | result?))
 }
 
 pub(in crate::kubernetes::actions) fn resume_controllers_action() -> Action {

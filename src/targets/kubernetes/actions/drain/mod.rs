@@ -161,7 +161,7 @@ struct DrainProgress {
     /// The pods still on the node, by UID, because a new pod may reuse a name.
     left: BTreeMap<String, DrainPod>,
     /// The UIDs of the pods that were evicted or were already terminating.
-    told: BTreeSet<String>,
+    evicting: BTreeSet<String>,
     /// The number of pods evicted by this attempt.
     evicted: usize,
     /// Whether an eviction got no clear answer, and so may have succeeded.
@@ -243,11 +243,20 @@ impl DrainProgress {
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
-        let told = left.values().filter(|pod| pod.is_terminating());
-        let told = told.map(|pod| pod.metadata.uid.clone()).collect();
+        let evicting = left.values().filter(|pod| pod.is_terminating());
+        let evicting = evicting.map(|pod| pod.metadata.uid.clone()).collect();
         let was_cordoned = is_cordoned(&subject.object);
         let (node, blocked) = (node.to_owned(), BTreeMap::new());
-        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, is_in_doubt: false, blocked })
+        Ok(Self {
+            server,
+            node,
+            was_cordoned,
+            left,
+            evicting,
+            evicted: 0,
+            is_in_doubt: false,
+            blocked,
+        })
     }
 
     /// Evicts and waits until all pods are gone, or only pods that can never terminate remain. Returns those stuck
@@ -279,13 +288,13 @@ impl DrainProgress {
             if self.left.is_empty() {
                 return Ok(Vec::new());
             }
-            let all_told = self.left.keys().all(|uid| self.told.contains(uid));
+            let all_evicting = self.left.keys().all(|uid| self.evicting.contains(uid));
             // The remaining pods will never terminate if the kubelet is unresponsive. The same holds if the node is not
             // ready and they are long past their grace period, as when the container runtime is broken.
             let is_broken =
                 node.ready_status() == "False" || on.call.text("overdue") == Some("stuck");
             let never_go = node.ready_status() == "Unknown" || (is_broken && are_overdue);
-            if all_told && never_go {
+            if all_evicting && never_go {
                 return Ok(self.left.values().map(DrainPod::namespaced_name).collect());
             }
             // Give up on overdue pods even if the node shows as ready: while the controller manager is down, a node
@@ -307,7 +316,7 @@ impl DrainProgress {
                 .blocked
                 .get(uid)
                 .is_some_and(|(_, since)| since.elapsed() < EVICTION_RETRY_DELAY);
-            !self.told.contains(uid) && !blocked
+            !self.evicting.contains(uid) && !blocked
         };
         let due: Vec<DrainPod> =
             self.left.iter().filter(|(uid, _)| is_due(uid)).map(|(_, pod)| pod.clone()).collect();
@@ -317,15 +326,17 @@ impl DrainProgress {
             (pod.metadata.uid, answer)
         });
         let answers: Vec<_> = answers.buffer_unordered(EVICTION_CONCURRENCY).collect().await;
-        self.evicted +=
-            answers.iter().filter(|(_, one)| matches!(one, Ok(EvictionOutcome::Taken))).count();
-        self.is_in_doubt |= answers.iter().any(|(_, one)| match one {
+        self.evicted += answers
+            .iter()
+            .filter(|(_, outcome)| matches!(outcome, Ok(EvictionOutcome::Taken)))
+            .count();
+        self.is_in_doubt |= answers.iter().any(|(_, outcome)| match outcome {
             Ok(answer) => matches!(answer, EvictionOutcome::Unclear(_)),
             Err(failure) => failure.may_be_transient(),
         });
         for (uid, answer) in answers {
             match answer? {
-                EvictionOutcome::Taken => drop(self.told.insert(uid)),
+                EvictionOutcome::Taken => drop(self.evicting.insert(uid)),
                 EvictionOutcome::Gone => drop(self.left.remove(&uid)),
                 EvictionOutcome::Blocked(why) | EvictionOutcome::Unclear(why) => {
                     self.blocked.insert(uid, (why, Instant::now()));
@@ -338,13 +349,13 @@ impl DrainProgress {
     /// The failure for a drain that took too long, naming the remaining pods and their budgets.
     fn timeout_failure(&self) -> Failure {
         let left = self.left.iter().map(|(uid, pod)| match self.blocked.get(uid) {
-            Some((why, _)) if !self.told.contains(uid) => {
+            Some((why, _)) if !self.evicting.contains(uid) => {
                 format!("{} ({why})", pod.namespaced_name())
             }
             Some(_) | None => format!("{} (still Terminating)", pod.namespaced_name()),
         });
         let left: Vec<String> = left.collect();
-        let is_blocked = self.left.keys().any(|uid| !self.told.contains(uid));
+        let is_blocked = self.left.keys().any(|uid| !self.evicting.contains(uid));
         let kind = if is_blocked { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
         let message = format!(
             "the drain gave up with {} still on {}: {}",
@@ -359,8 +370,8 @@ impl DrainProgress {
 /// Lists the first few items and counts the rest.
 fn abbreviate_list(all: &[String]) -> String {
     let more = all.len().saturating_sub(LISTED_PODS_MAX);
-    let told = all[..all.len() - more].join("; ");
-    if more == 0 { told } else { format!("{told}; and {more} more") }
+    let listed = all[..all.len() - more].join("; ");
+    if more == 0 { listed } else { format!("{listed}; and {more} more") }
 }
 
 /// Whether an eviction takes effect.
@@ -389,9 +400,9 @@ pub(super) async fn evict(
     let path = format!("/api/v1/namespaces/{namespace}/pods/{own}/eviction{query}");
     let refusal = match server.create(&path, &eviction).await {
         // If two disruption budgets cover a pod, its eviction is refused in the body of a successful response.
-        Ok(said) if said["status"] == "Failure" => {
+        Ok(status) if status["status"] == "Failure" => {
             let message =
-                said["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
+                status["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
             let message = format!("{namespace}/{own} cannot be evicted: {message}");
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }

@@ -78,17 +78,18 @@ async fn is_on_host(on: ActionContext<'_>, node: &Json) -> Result<bool, Failure>
     }
     let name = on.host()?;
     connect(on.cluster, name).await;
-    let told = node["status"]["nodeInfo"]["machineID"].as_str().unwrap_or_default();
-    if let Some((told, own)) =
-        uuid::Uuid::parse_str(told).ok().zip(machine_identity(on.cluster, name))
+    let reported = node["status"]["nodeInfo"]["machineID"].as_str().unwrap_or_default();
+    if let Some((reported, own)) =
+        uuid::Uuid::parse_str(reported).ok().zip(machine_identity(on.cluster, name))
     {
-        return Ok(told == own.id);
+        return Ok(reported == own.id);
     }
     let Some(host) = on.cluster.hosts.get(name) else { return Ok(false) };
-    let is = |own: &Option<String>, told: &Json| own.as_deref().is_some_and(|own| told == own);
+    let is =
+        |own: &Option<String>, reported: &Json| own.as_deref().is_some_and(|own| reported == own);
     let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
     Ok(is(&host.provider_id, &node["spec"]["providerID"])
-        || addresses.any(|one| is(&host.address, &one["address"])))
+        || addresses.any(|address| is(&host.address, &address["address"])))
 }
 
 pub(in crate::kubernetes::actions) fn read_node_action() -> Action {
@@ -115,7 +116,11 @@ async fn read_node(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let facts = [
         ("there", !node.is_null()),
         ("on_host", is_on_host(on, &node).await?),
-        ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
+        (
+            "ready",
+            conditions
+                .any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
+        ),
         ("keeps_services", annotation(&node, KEEP_SERVICES_ANNOTATION) == Some("true")),
     ];
     let made = creation_time(&node);

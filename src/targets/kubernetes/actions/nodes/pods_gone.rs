@@ -163,9 +163,9 @@ async fn list_remains(
         return Ok(Remains::Pending(leaving));
     }
     let mut attachments = Vec::new();
-    let keep = |one: VolumeAttachment| {
-        if one.spec.node_name == name {
-            attachments.push(one.metadata);
+    let keep = |attachment: VolumeAttachment| {
+        if attachment.spec.node_name == name {
+            attachments.push(attachment.metadata);
         }
     };
     let limit = on.cluster.probe_timeout;
@@ -235,8 +235,8 @@ fn remaining_attachments(attachments: &[AttachmentMeta], pods: &[Json]) -> Remai
     let has_excess = attachments.len() > count_claims(pods);
     let pending: Vec<String> = attachments
         .iter()
-        .filter(|one| has_excess || one.deletion_timestamp.is_some())
-        .map(|one| format!("VolumeAttachment {}", one.name))
+        .filter(|attachment| has_excess || attachment.deletion_timestamp.is_some())
+        .map(|attachment| format!("VolumeAttachment {}", attachment.name))
         .collect();
     if pending.is_empty() { Remains::ExpectedAttachments } else { Remains::Pending(pending) }
 }

@@ -206,8 +206,9 @@ async fn ensure_powered_off(subject: &FetchedObject, off: Option<&str>) -> Resul
 /// A node address that accepts or refuses a connection. Either shows a running kernel, even without any service.
 async fn find_responding_address(node: &Json) -> Option<IpAddr> {
     let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-    let own = addresses.filter(|one| one["type"] == "InternalIP");
-    let own: Vec<IpAddr> = own.filter_map(|one| one["address"].as_str()?.parse().ok()).collect();
+    let own = addresses.filter(|entry| entry["type"] == "InternalIP");
+    let own: Vec<IpAddr> =
+        own.filter_map(|entry| entry["address"].as_str()?.parse().ok()).collect();
     let tries =
         own.into_iter().take(ADDRESSES_MAX).flat_map(|own| LIVENESS_PORTS.map(|port| (own, port)));
     let tries: Vec<_> = tries.map(address_if_responding).collect();

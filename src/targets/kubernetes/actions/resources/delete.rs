@@ -111,7 +111,7 @@ async fn select(
         Ok(())
     };
     let path = selection.for_each(server, keep).await?;
-    let (plural, mut objects) = (format!("{}s", kind), Vec::new());
+    let (plural, mut objects) = (format!("{kind}s"), Vec::new());
     for object in found {
         ensure_unprotected(on.cluster, server, &plural, &object).await?;
         let field = |key: &str| object["metadata"][key].as_str().unwrap_or_default();

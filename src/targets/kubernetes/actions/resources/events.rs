@@ -106,7 +106,7 @@ pub(super) async fn latest_events(
     let mut events: Vec<ObjectEvent> = Vec::new();
     let keep = |event: Json| {
         let event = ObjectEvent::from_json(&event);
-        events.insert(events.partition_point(|one| one.last_seen <= event.last_seen), event);
+        events.insert(events.partition_point(|other| other.last_seen <= event.last_seen), event);
         if events.len() > EVENTS_MAX {
             events.remove(0);
         }
@@ -118,10 +118,16 @@ pub(super) async fn latest_events(
 
 /// The result of a step that has read these events.
 pub fn events_result(events: &[ObjectEvent]) -> CallSuccess {
-    let lines = events.iter().map(|one| {
-        let times = if one.count > 1 { format!(" ({} times)", one.count) } else { String::new() };
-        let line =
-            format!("{} {} {}: {}{times}", one.last_seen, one.type_name(), one.reason, one.message);
+    let lines = events.iter().map(|event| {
+        let times =
+            if event.count > 1 { format!(" ({} times)", event.count) } else { String::new() };
+        let line = format!(
+            "{} {} {}: {}{times}",
+            event.last_seen,
+            event.type_name(),
+            event.reason,
+            event.message
+        );
         line.trim_start().to_owned()
     });
     let text = if events.is_empty() {
@@ -129,13 +135,13 @@ pub fn events_result(events: &[ObjectEvent]) -> CallSuccess {
     } else {
         lines.collect::<Vec<_>>().join("\n")
     };
-    let events = events.iter().map(|one| {
+    let events = events.iter().map(|event| {
         Value::map([
-            ("type", Value::str(one.type_name())),
-            ("reason", Value::str(one.reason.as_str())),
-            ("message", Value::str(one.message.as_str())),
-            ("count", Value::Int(one.count)),
-            ("last_seen", Value::str(one.last_seen.as_str())),
+            ("type", Value::str(event.type_name())),
+            ("reason", Value::str(event.reason.as_str())),
+            ("message", Value::str(event.message.as_str())),
+            ("count", Value::Int(event.count)),
+            ("last_seen", Value::str(event.last_seen.as_str())),
         ])
     });
     let fields = [("events", Value::list(events.collect())), ("text", Value::str(text))];

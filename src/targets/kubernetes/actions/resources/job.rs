@@ -188,7 +188,7 @@ fn job_manifest(call: &Call, name: &str) -> Result<Json, Failure> {
 /// The condition of this type, if it holds.
 fn true_condition<'j>(job: &'j Json, wanted: &str) -> Option<&'j Json> {
     array_items(&job["status"]["conditions"])
-        .find(|one| one["type"] == wanted && one["status"] == "True")
+        .find(|condition| condition["type"] == wanted && condition["status"] == "True")
 }
 
 /// A Job that exists.
@@ -279,7 +279,7 @@ impl<'c> StartedJob<'c> {
         let events =
             latest_events(&self.server, Some(self.namespace), "Job", &self.name).await.ok()?;
         let event =
-            events.into_iter().rfind(|one| one.is_warning && one.reason == "FailedCreate")?;
+            events.into_iter().rfind(|event| event.is_warning && event.reason == "FailedCreate")?;
         Some(event.message.trim_end_matches('.').to_owned())
     }
 
@@ -319,9 +319,11 @@ fn describe_failure(condition: &Json, pod: &Json, obstacle: Option<&str>) -> (Er
         let cause = obstacle.map_or_default(|why| format!(": {why}"));
         return (ErrorKind::Timeout, format!("did not finish in time and was stopped{cause}"));
     }
-    let status =
-        array_items(&pod["status"]["containerStatuses"]).find(|one| one["name"] == CONTAINER_NAME);
-    let what = match status.and_then(|one| one["state"]["terminated"]["exitCode"].as_i64()) {
+    let status = array_items(&pod["status"]["containerStatuses"])
+        .find(|container| container["name"] == CONTAINER_NAME);
+    let what = match status
+        .and_then(|container| container["state"]["terminated"]["exitCode"].as_i64())
+    {
         Some(code) => format!("exited with code {code}"),
         None => {
             format!("failed: {}", condition["message"].as_str().unwrap_or("no reason was given"))

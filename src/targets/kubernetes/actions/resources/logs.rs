@@ -75,7 +75,9 @@ async fn read_pod_log(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 async fn default_container(server: &KubeObjectClient, path: &str) -> Option<String> {
     let pod = server.get(path).await.ok()?;
     let name = annotation(&pod, DEFAULT_CONTAINER_ANNOTATION)?;
-    array_items(&pod["spec"]["containers"]).any(|one| one["name"] == name).then(|| name.to_owned())
+    array_items(&pod["spec"]["containers"])
+        .any(|container| container["name"] == name)
+        .then(|| name.to_owned())
 }
 
 /// Reads the end of the log of the pod with the API path `pod`.

@@ -126,7 +126,8 @@ impl<'c> Selection<'c> {
             let mut conditions = array_items(&object["status"]["conditions"]);
             object["status"]["phase"] == how
                 || (self.kind == "job"
-                    && conditions.any(|one| one["type"] == condition && one["status"] == "True"))
+                    && conditions
+                        .any(|entry| entry["type"] == condition && entry["status"] == "True"))
         };
         let is_among = |allowed: &Option<BTreeSet<&str>>, key: &str| {
             allowed

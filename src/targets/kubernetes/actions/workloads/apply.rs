@@ -150,7 +150,7 @@ fn partial_apply_failure(applied: &[ManifestObject], failure: Failure) -> Failur
     if applied.is_empty() {
         return failure;
     }
-    let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
+    let applied: Vec<&str> = applied.iter().map(|object| object.path.as_str()).collect();
     partial_work_failure(
         &format!(
             "part of the manifest was applied and is not rolled back ({})",

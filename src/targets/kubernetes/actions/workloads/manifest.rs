@@ -84,16 +84,16 @@ fn parse(bytes: &[u8]) -> Result<Vec<ManifestObject>, Failure> {
         if object.is_null() {
             continue;
         }
-        let one = ManifestObject::from_json(object)?;
+        let parsed = ManifestObject::from_json(object)?;
         if all
             .iter()
-            .any(|other| (other.is_daemon_set, &other.name) == (one.is_daemon_set, &one.name))
+            .any(|other| (other.is_daemon_set, &other.name) == (parsed.is_daemon_set, &parsed.name))
         {
-            return Err(invalid(format!("two objects of the same kind are named {}", one.name)));
+            return Err(invalid(format!("two objects of the same kind are named {}", parsed.name)));
         }
-        all.push(one);
+        all.push(parsed);
     }
-    all.sort_by_key(|one| one.is_daemon_set);
+    all.sort_by_key(|parsed| parsed.is_daemon_set);
     Ok(all)
 }
 
@@ -225,7 +225,7 @@ mod tests {
             with("DaemonSet", "ConfigMap").unwrap()[0].path,
             "/api/v1/namespaces/b/configmaps/a"
         );
-        for (from, to, told) in [
+        for (from, to, expected) in [
             ("DaemonSet", "ClusterRole", "not \"ClusterRole\""),
             (", namespace: b", "", "no namespace"),
             ("name: a", "name: ../a", "not a valid name"),
@@ -234,7 +234,7 @@ mod tests {
             ("a, namespace: b", "&x c, namespace: *x", "the alias on line 7"),
         ] {
             let refused = with(from, to).unwrap_err();
-            assert!(refused.message.contains(told), "{refused}");
+            assert!(refused.message.contains(expected), "{refused}");
         }
     }
 

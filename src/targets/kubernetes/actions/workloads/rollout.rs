@@ -161,9 +161,9 @@ fn select_network_daemon_sets(sets: &[Json], also: &[&str], at: Time) -> Result<
     });
     let mut found: Vec<(&str, &str)> = found.collect();
     found.sort_unstable_by_key(|(name, _)| (*name == KUBE_PROXY_NAME, *name));
-    if let Some([(name, one), (_, other)]) = found.windows(2).find(|two| two[0].0 == two[1].0) {
+    if let Some([(name, first), (_, other)]) = found.windows(2).find(|two| two[0].0 == two[1].0) {
         let message = format!(
-            "the namespaces {one} and {other} both have a DaemonSet {name}. Restart the correct one manually"
+            "the namespaces {first} and {other} both have a DaemonSet {name}. Restart the correct one manually"
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }

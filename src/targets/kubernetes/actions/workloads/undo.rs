@@ -131,15 +131,15 @@ async fn read_revisions(
         call.text("namespace").unwrap_or_default()
     );
     let mut revisions = Vec::new();
-    let keep = |mut one: Json| {
+    let keep = |mut item: Json| {
         // A ControllerRevision has a copy of its workload's annotations, which may include a Deployment's revision.
         let number = if is_deployment {
-            annotation(&one, REVISION_ANNOTATION).and_then(|text| text.parse().ok())
+            annotation(&item, REVISION_ANNOTATION).and_then(|text| text.parse().ok())
         } else {
-            one["revision"].as_i64()
+            item["revision"].as_i64()
         };
         let template =
-            one.pointer_mut(if is_deployment { "/spec/template" } else { "/data/spec/template" });
+            item.pointer_mut(if is_deployment { "/spec/template" } else { "/data/spec/template" });
         if let Some((number, template)) = number.zip(template) {
             // The controllers add these to their copy.
             for (parent, key) in [("", "$patch"), ("/metadata/labels", "pod-template-hash")] {
@@ -165,11 +165,11 @@ async fn for_each_owned(
     let labels = workload["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
     let labels = labels.filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?)));
     let selector = labels.collect::<Vec<_>>().join(",");
-    let take_own = |one: Json| {
-        let is_own = array_items(&one["metadata"]["ownerReferences"])
+    let take_own = |item: Json| {
+        let is_own = array_items(&item["metadata"]["ownerReferences"])
             .any(|it| it["uid"] == workload["metadata"]["uid"]);
         if is_own {
-            take(one);
+            take(item);
         }
         Ok(())
     };
@@ -229,7 +229,7 @@ async fn ensure_rollout_unblocked(
 /// Whether a pod is of another revision, is not ready, and is not being deleted.
 fn is_outdated_and_unready(pod: &Json, revision: &Json) -> bool {
     let is_ready = array_items(&pod["status"]["conditions"])
-        .any(|one| one["type"] == "Ready" && one["status"] == "True");
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
     !is_ready
         && pod["metadata"]["labels"]["controller-revision-hash"] != *revision
         && pod["metadata"]["deletionTimestamp"].is_null()
@@ -253,7 +253,7 @@ pub fn plan_rollback(
             "the {name} cannot be rolled back while its rollout is paused"
         )));
     }
-    let is_current = |one: &&(i64, Json)| digest_of(&one.1) == current;
+    let is_current = |revision: &&(i64, Json)| digest_of(&revision.1) == current;
     let numbers = || revisions.iter().map(|(number, _)| *number);
     // The controller may not have seen the current template yet.
     let from = revisions.iter().filter(is_current).map(|(number, _)| *number).max();
@@ -275,7 +275,7 @@ pub fn plan_rollback(
             ))
         }
         None => {
-            let earlier = revisions.iter().filter(|one| !is_current(one));
+            let earlier = revisions.iter().filter(|revision| !is_current(revision));
             earlier
                 .max_by_key(|(number, _)| *number)
                 .ok_or_else(|| invalid(format!("the {name} has no earlier revision")))

@@ -234,12 +234,12 @@ mod tests {
     #[test]
     fn range_changes_only_at_ends() {
         assert_eq!(
-            [0, 1, 2, 3].map(|one| range_without_ordinal(0..3, one)),
+            [0, 1, 2, 3].map(|ordinal| range_without_ordinal(0..3, ordinal)),
             [Some(1..3), None, Some(0..2), Some(0..3)]
         );
         assert_eq!(range_without_ordinal(2..3, 2), Some(2..2));
         assert_eq!(
-            [0, 1, 2, 3, 4].map(|one| range_with_ordinal(2..3, one)),
+            [0, 1, 2, 3, 4].map(|ordinal| range_with_ordinal(2..3, ordinal)),
             [None, Some(1..3), Some(2..3), Some(2..4), None]
         );
         assert_eq!(range_with_ordinal(0..0, 2), Some(2..3));

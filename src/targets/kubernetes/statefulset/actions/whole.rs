@@ -134,10 +134,11 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     }
     let around = on.call.text("around").and_then(|name| on.cluster.member(name));
     let middle = around.map(|member| set.ordinal(member));
-    let others = on.cluster.etcd.members.iter().filter(|one| Some(set.ordinal(one)) != middle);
+    let others =
+        on.cluster.etcd.members.iter().filter(|member| Some(set.ordinal(member)) != middle);
     let mut others: Vec<_> = others.collect();
-    others.sort_by_key(|one| set.ordinal(one).abs_diff(middle.unwrap_or(0)));
-    let mut names: Vec<&str> = others.iter().map(|one| one.name.as_str()).collect();
+    others.sort_by_key(|member| set.ordinal(member).abs_diff(middle.unwrap_or(0)));
+    let mut names: Vec<&str> = others.iter().map(|member| member.name.as_str()).collect();
     let turns = |names: &[&str]| {
         Value::map(
             (1..).zip(names).map(|(turn, name)| (format!("{turn}-{name}"), Value::str(*name))),
