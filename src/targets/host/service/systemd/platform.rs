@@ -158,8 +158,8 @@ impl Platform for SystemdUnit {
         .await
     }
 
-    /// Like `force_new_cluster_source`, but returns `None` unless the unit has changed files that systemd has not loaded.
-    /// Those matter because a repair reloads systemd when it stops the member.
+    /// Like `force_new_cluster_source`, but returns `None` unless the unit has changed files that systemd has not
+    /// loaded. Those matter because a repair reloads systemd when it stops the member.
     async fn unloaded_force_source(&self) -> Result<Option<String>, Failure> {
         let is_unread =
             read_unit_properties(self, STATUS_TIMEOUT).await?.get("NeedDaemonReload") == "yes";
@@ -175,16 +175,16 @@ impl Platform for SystemdUnit {
         .await
     }
 
-    /// Checks that a repair could manage the unit. It assumes that no run is active, so it also fails for a run's leftover
-    /// drop-ins. Returns any caveats as a message suffix.
+    /// Checks that a repair could manage the unit. It assumes that no run is active, so it also fails for a run's
+    /// leftover drop-ins. Returns any caveats as a message suffix.
     async fn check_manageable(&self, member: &Member, limit: Duration) -> Result<String, Failure> {
         let properties = read_unit_properties(self, limit).await?;
         let id = properties.id();
         let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
         let message = if !rustix::process::geteuid().is_root() {
             format!(
-                "quorate is not running as root on this host, so it cannot stop or mask {id}. Set `become: [sudo, -n]` for \
-                 this host, and allow `quorate agent` in its sudoers"
+                "quorate is not running as root on this host, so it cannot stop or mask {id}. Set `become: [sudo, -n]` \
+                 for this host, and allow `quorate agent` in its sudoers"
             )
         } else if let Some(left) =
             properties.drop_ins().find(|file| left.iter().any(|path| path == file))
@@ -192,10 +192,10 @@ impl Platform for SystemdUnit {
             let run = drop_in::blocking_run(&properties).await?;
             let run = run.map_or_else(|| "a run".to_owned(), shorten_run_id);
             format!(
-                "{run} left the drop-in {left} in place. This is expected if `quorate runs` shows that the run is still \
-                 active. Otherwise, the next repair of this member removes it, or you can run `rm {left} && systemctl \
-                 daemon-reload`. If the cluster was rebuilt without this member, do not start it: it would form a separate \
-                 cluster",
+                "{run} left the drop-in {left} in place. This is expected if `quorate runs` shows that the run is \
+                 still active. Otherwise, the next repair of this member removes it, or you can run `rm {left} && \
+                 systemctl daemon-reload`. If the cluster was rebuilt without this member, do not start it: it would \
+                 form a separate cluster",
                 left = left.display()
             )
         } else if properties.is_masked() {
@@ -211,8 +211,8 @@ impl Platform for SystemdUnit {
             && let Err(error) = check_writable_with_space(folder)
         {
             format!(
-                "{} cannot be written ({error}), so a repair could not block {id} from starting. Free up disk space, or \
-                 mount the file system read-write",
+                "{} cannot be written ({error}), so a repair could not block {id} from starting. Free up disk space, \
+                 or mount the file system read-write",
                 folder.display()
             )
         } else if let Some(place) = force_source_from_properties(
@@ -258,8 +258,8 @@ impl Platform for SystemdUnit {
         // Keep dependent units running, because nothing would start them again.
         let alone = "--job-mode=ignore-requirements";
         systemctl(&["stop", "--no-block", alone, "--", &self.name], START_STOP_TIMEOUT).await?;
-        // If the member became ready just now, its unit has deleted the drop-in that disables SIGKILL. Install it again,
-        // which also covers the stop in progress. Ignore an error, because the stop has already been requested.
+        // If the member became ready just now, its unit has deleted the drop-in that disables SIGKILL. Install it
+        // again, which also covers the stop in progress. Ignore an error, because the stop has already been requested.
         disable_unit_timeouts(self).await.ok();
         Ok(true)
     }
@@ -275,8 +275,8 @@ impl Platform for SystemdUnit {
             prepare_start(self).await?;
         }
         let changed = arguments::apply_overrides(self, args).await?;
-        // Resetting the arguments is a repair's last change to a member. If the member is stopped, also remove the drop-in
-        // that disables its timeouts. quorate's next start adds it again.
+        // Resetting the arguments is a repair's last change to a member. If the member is stopped, also remove the
+        // drop-in that disables its timeouts. quorate's next start adds it again.
         if args.is_empty()
             && matches!(
                 self.query_status(member, STATUS_TIMEOUT).await?,
@@ -288,8 +288,8 @@ impl Platform for SystemdUnit {
         Ok(changed)
     }
 
-    /// Blocks the unit from starting. Returns false if an operator's mask already does. A runtime mask is made persistent,
-    /// because the member's data may be moved aside, and a reboot must not then start it empty.
+    /// Blocks the unit from starting. Returns false if an operator's mask already does. A runtime mask is made
+    /// persistent, because the member's data may be moved aside, and a reboot must not then start it empty.
     async fn mask(
         &self,
         _member: &Member,
@@ -303,8 +303,8 @@ impl Platform for SystemdUnit {
         if properties.is_masked() {
             return Ok(false);
         }
-        // A running member is about to be stopped, which needs the drop-in that disables SIGKILL. Write it now, so that one
-        // reload loads it together with the start-blocking drop-in. `stop` verifies that it was loaded.
+        // A running member is about to be stopped, which needs the drop-in that disables SIGKILL. Write it now, so that
+        // one reload loads it together with the start-blocking drop-in. `stop` verifies that it was loaded.
         if is_active_without_job(&properties) {
             drop_in::write_without_reload(
                 &properties,
@@ -351,14 +351,15 @@ impl Platform for SystemdUnit {
             && properties.cgroup_pids(STATUS_TIMEOUT).await?.is_empty())
     }
 
-    /// The run that blocks the unit. `None` if there is none, or if an operator masked the unit, which takes precedence.
+    /// The run that blocks the unit. `None` if there is none, or if an operator masked the unit, which takes
+    /// precedence.
     async fn blocking_run(&self) -> Result<Option<String>, Failure> {
         let properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
         if properties.is_masked() { Ok(None) } else { drop_in::blocking_run(&properties).await }
     }
 
-    /// Removes quorate's start-blocking drop-in unless another run wrote it, and returns whether it did. This also works
-    /// while an operator has masked the unit.
+    /// Removes quorate's start-blocking drop-in unless another run wrote it, and returns whether it did. This also
+    /// works while an operator has masked the unit.
     async fn remove_own_block(&self, run: RunId) -> Result<bool, Failure> {
         let by = drop_in::blocking_run(&read_unit_properties(self, STATUS_TIMEOUT).await?).await?;
         Ok(by.is_none_or(|by| by == run.to_string()) && unblock(self).await?)
@@ -389,8 +390,8 @@ impl Platform for SystemdUnit {
         systemctl_unmask(self).await
     }
 
-    /// Masks the unit persistently with `systemctl mask`. If `and_block` names a run, that run's start-blocking drop-in is
-    /// installed too. Otherwise any such drop-in is removed.
+    /// Masks the unit persistently with `systemctl mask`. If `and_block` names a run, that run's start-blocking drop-in
+    /// is installed too. Otherwise any such drop-in is removed.
     async fn restore_manual_mask(&self, and_ours: Option<RunId>) -> Result<(), Failure> {
         systemctl(&["mask", "--", &self.name], STATUS_TIMEOUT).await?;
         match and_ours {
@@ -399,8 +400,8 @@ impl Platform for SystemdUnit {
         }
     }
 
-    /// A message if a start would use other directories than the inventory names. This first reloads changed unit files, as
-    /// a start does.
+    /// A message if a start would use other directories than the inventory names. This first reloads changed unit
+    /// files, as a start does.
     async fn data_dir_mismatch(&self, member: &Member) -> Result<Option<String>, Failure> {
         let mut properties = read_unit_properties(self, STATUS_TIMEOUT).await?;
         if properties.get("NeedDaemonReload") == "yes" {
@@ -412,8 +413,8 @@ impl Platform for SystemdUnit {
 
     async fn make_data_dir(&self, member: &Member) -> Result<(), Failure> {
         // etcd creates a WAL directory beside its final path and then renames it, so it needs to write to the parent.
-        // Handle that parent first. An existing mount point changes owner only while it is empty, and the data directory
-        // may be created on the same volume.
+        // Handle that parent first. An existing mount point changes owner only while it is empty, and the data
+        // directory may be created on the same volume.
         let above_log = member.wal_dir.as_deref().and_then(Path::parent);
         let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
         for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
