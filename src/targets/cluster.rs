@@ -11,10 +11,7 @@ use futures::{
 
 use super::{
     AlertState, Deadline, Depth, Target, Toolsets,
-    dispatch::{
-        action::{Action, ActionContext},
-        agent_requests, deadline, route,
-    },
+    dispatch::{action::ActionContext, agent_requests, deadline, route},
     etcd::{
         self, claims,
         client::auth::EtcdTokenCache,
@@ -36,6 +33,7 @@ use super::{
     net::{expiry::CertificateExpiryCache, http},
     power,
 };
+use crate::clock::now;
 use quorate_domain::{
     alert::{labels::Labels, silence::Silence},
     api_server::evidence::ApiServerEvidence,
@@ -143,11 +141,11 @@ impl InventoryTarget {
         depth: Depth,
         now: &(dyn Fn() -> Time + Send + Sync),
     ) -> EtcdEvidence {
-        let look = async {
+        let probe = async {
             let silent = self.silences.current_set();
             let connections = self.connections.begin_probe(&entry.etcd, depth);
-            let look = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
-            let evidence = self.with_member_access(look).await;
+            let probe = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
+            let evidence = self.with_member_access(probe).await;
             self.connections.end_probe(&connections);
             self.remember_member_ids(&evidence);
             self.silences.update_from_probe(&evidence, depth);
@@ -156,11 +154,11 @@ impl InventoryTarget {
         // The certificates are cached, so do not read them before the members are known.
         let is_undiscovered = entry.etcd.discovery.is_some() && entry.etcd.members.is_empty();
         if depth != Depth::Full || is_undiscovered {
-            let evidence = look.await;
+            let evidence = probe.await;
             return EtcdEvidence { certificates: self.certificates.last_read(), ..evidence };
         }
         let (evidence, certificates) =
-            join(look, self.with_member_access(self.certificates.for_cluster(entry))).await;
+            join(probe, self.with_member_access(self.certificates.for_cluster(entry))).await;
         EtcdEvidence { certificates, ..evidence }
     }
 
@@ -246,7 +244,7 @@ impl InventoryTarget {
         call: &Call,
         is_before: bool,
     ) -> Result<Arc<Cluster>, Failure> {
-        let may_be_down = match route::find_spec(call)?.role {
+        let may_be_down = match route::find_action(call)?.spec.role {
             Some(Role::ReadPower | Role::ReadProtection | Role::PowerOff | Role::PowerOn) => true,
             // The boot ID in `before` ties every attempt to the machine that was checked.
             Some(Role::Reboot) => !is_before,
@@ -310,7 +308,7 @@ impl InventoryTarget {
         before: &Value,
         deadline: &Deadline,
     ) -> Result<CallSuccess, Failure> {
-        let spec = route::find_spec(call)?;
+        let spec = &route::find_action(call)?.spec;
         // Refuse to change a cluster that another run has claimed. Skip this check for an urgent action, which is one
         // whose preconditions, including the claims, were just read. It must start before those readings go stale.
         let (changes, _) = spec.scope_and_resume_policy(|name| call.text(name));
@@ -331,31 +329,27 @@ impl InventoryTarget {
 /// whole cluster's inventory entry, and that of a discovered node has no API access.
 fn host_of(call: &Call) -> Option<&str> {
     let action = route::find_action(call).ok()?;
-    let spec = action.spec();
+    let spec = &action.spec;
     let takes_host =
         spec.permissions.is_empty() && spec.args.iter().any(|arg| arg.ty == ArgType::Host);
-    call.text("host").filter(|_| takes_host || action.runs_on_member_host())
+    call.text("host").filter(|_| takes_host || action.runs_on_member_host)
 }
 
 /// Probes the nodes, waiting for their first list if necessary.
 async fn probe_nodes(api: &KubernetesTarget) -> NodesEvidence {
-    let now = || Time(jiff::Timestamp::now().as_millisecond());
     Box::pin(api.probe_servers_and_nodes(false, &now)).await.1
-}
-
-/// The agent features that a server needs: all but the `detect` request, which only `quorate init` sends.
-fn repair_features() -> Vec<String> {
-    let detect = <crate::host::detect::DetectInstallation as remote::HostRequest>::NAME;
-    agent_requests::needed_features().into_iter().filter(|name| name != detect).collect()
 }
 
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
-    for finding in findings.iter_mut().filter(|one| one.ok && one.capability == Capability::Host) {
+    for finding in
+        findings.iter_mut().filter(|finding| finding.ok && finding.capability == Capability::Host)
+    {
         let host = HostName::from(finding.target.as_str());
         if remote::remote_transport(cluster, &host)
-            .is_some_and(|way| *way != quorate_domain::inventory::Transport::NONE)
-            && let Err(failure) = remote::require_features(cluster, &host, repair_features()).await
+            .is_some_and(|transport| *transport != quorate_domain::inventory::Transport::NONE)
+            && let Err(failure) =
+                remote::require_features(cluster, &host, agent_requests::needed_features()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
         }
@@ -392,7 +386,7 @@ impl Target for InventoryTarget {
     fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
         *self.discovered.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(known);
         if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_some() {
-            let listed = known.members.iter().map(|one| (one.name.clone(), one.id));
+            let listed = known.members.iter().map(|member| (member.name.clone(), member.id));
             self.member_ids.update(|ids| *ids = listed.collect());
         }
     }
@@ -479,7 +473,7 @@ impl Target for InventoryTarget {
     ) -> BoxFuture<'a, Result<CallSuccess, Failure>> {
         let once = move || self.run_call(call, before, deadline);
         let may_repeat = self.cluster.hosting.is_some()
-            && route::find_action(call).is_ok_and(Action::is_retried_during_api_outage);
+            && route::find_action(call).is_ok_and(|action| action.is_retried_during_api_outage);
         let patient = patience::retry_transient_failures(may_repeat, deadline, once);
         Box::pin(deadline::run_effect(deadline, self.with_member_access(patient)))
     }
@@ -528,7 +522,7 @@ impl Target for InventoryTarget {
             discovered.and_then(|(api, node)| api.node_inventory_entry(&self.cluster, node));
         let own = self.entry();
         let cluster = entry.as_ref().unwrap_or(&own);
-        let (spec, on) = (action.spec(), ActionContext { cluster, call });
+        let (spec, on) = (&action.spec, ActionContext { cluster, call });
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != ChangeScope::Nothing {
             // The member is not known yet, because an earlier step chooses it.
@@ -537,10 +531,10 @@ impl Target for InventoryTarget {
             ];
         }
         let mut commands: Vec<_> =
-            action.equivalent_commands(on).into_iter().map(ListedCommand::from).collect();
+            (action.equivalent_commands)(on).into_iter().map(ListedCommand::from).collect();
         if let Some(last) = commands.last_mut() {
-            last.details = action.command_details(on);
-            if let Some(condition) = action.command_condition() {
+            last.details = (action.command_details)(on);
+            if let Some(condition) = action.command_condition {
                 (last.text, last.conditional) =
                     (format!("{} [only if {condition}]", last.text), true);
             }

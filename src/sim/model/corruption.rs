@@ -1,6 +1,6 @@
 //! Simulated corruption of members' data, and the actions that find it.
 
-use super::{action_failure, etcd::data_hash};
+use super::etcd::data_hash;
 use crate::world::{SimClusterModel, SimMemberData};
 use quorate_domain::{
     etcd::health::{
@@ -20,7 +20,7 @@ pub(super) fn served_hash(world: &SimClusterModel, data: &SimMemberData) -> i64 
 }
 
 pub(super) fn find_corrupt_member(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
-    let unavailable = |message: &str| action_failure(ErrorKind::Unavailable, message);
+    let unavailable = |message: &str| Failure::new(ErrorKind::Unavailable, message);
     let cluster =
         world.cluster_with_leader().ok_or_else(|| unavailable("the cluster has no leader"))?;
     let mut hashes = VoterHashes::new();
@@ -41,7 +41,7 @@ pub(super) fn compare_hashes(world: &SimClusterModel, call: &Call) -> Result<Cal
     let ignored = call.args.get("ignore").and_then(Value::as_list).unwrap_or_default();
     let (mut voters, mut hashes) = (ComparedVoters::new(), VoterHashes::new());
     for name in world.voters(cluster) {
-        if ignored.iter().any(|one| one.as_str() == Some(name.as_str())) {
+        if ignored.iter().any(|ignored_name| ignored_name.as_str() == Some(name.as_str())) {
             continue;
         }
         let data = world.machines.get(&name).and_then(|machine| machine.data.as_ref());

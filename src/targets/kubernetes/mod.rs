@@ -56,20 +56,10 @@ use quorate_domain::{
 
 /// The permissions that quorate needs whatever the playbooks are, for probes and events.
 pub const BASE_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "list", "watch"] },
-    RequiredRbacRule { group: "", resource: "namespaces", name: None, verbs: &["get"] },
-    RequiredRbacRule {
-        group: "coordination.k8s.io",
-        resource: "leases",
-        name: None,
-        verbs: &["list"],
-    },
-    RequiredRbacRule {
-        group: "events.k8s.io",
-        resource: "events",
-        name: None,
-        verbs: &["get", "create", "patch"],
-    },
+    RequiredRbacRule::new("", "nodes", &["get", "list", "watch"]),
+    RequiredRbacRule::new("", "namespaces", &["get"]),
+    RequiredRbacRule::new("coordination.k8s.io", "leases", &["list"]),
+    RequiredRbacRule::new("events.k8s.io", "events", &["get", "create", "patch"]),
 ];
 
 /// Publishes a notice as a Kubernetes event. Failures are only logged.
@@ -131,8 +121,9 @@ impl KubernetesTarget {
         let leases =
             async { if leases { Some(self.probe_leases(&ways, now).await) } else { None } };
         let (servers, mut nodes, leases) = join3(servers, nodes, leases).await;
-        let is_ready =
-            |one: &ApiServerProbe| one.ready.value().is_some_and(|said| said.failing.is_empty());
+        let is_ready = |server: &ApiServerProbe| {
+            server.ready.value().is_some_and(|readiness| readiness.failing.is_empty())
+        };
         if !is_ready(&servers[self.access.current_server_index(&ways)])
             && servers.iter().any(is_ready)
         {

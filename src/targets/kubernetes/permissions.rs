@@ -50,7 +50,7 @@ pub fn used_by_call<'c>(
     catalogue: &'c Catalogue,
 ) -> impl Iterator<Item = RequiredRbacRule> + 'c {
     let optional =
-        catalogue.get(call.action.as_str()).into_iter().flat_map(|spec| spec.optional_verbs);
+        catalogue.get(call.action.as_str()).into_iter().flat_map(|spec| &spec.optional_verbs);
     needed_by_call(call, catalogue).chain(optional.copied())
 }
 
@@ -185,7 +185,7 @@ pub async fn review_permissions(
     let (server, installed) = get_from_any_server(cluster, "/apis").await.ok()?;
     let is_installed = |group: &str| {
         let mut groups = installed["groups"].as_array().into_iter().flatten();
-        group.is_empty() || groups.any(|one| one["name"] == group)
+        group.is_empty() || groups.any(|entry| entry["name"] == group)
     };
     // A permission for one named object, such as kured's DaemonSet, is checked when the object is used.
     let needed = needed.iter().filter(|verbs| verbs.name.is_none() && is_installed(verbs.group));

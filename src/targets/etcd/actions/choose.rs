@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use etcd_client::CompactionOptions;
 use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
@@ -54,49 +53,35 @@ use quorate_domain::{
     },
     inventory::{Cluster, Member},
     rules::{
-        action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-        },
+        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.choose_survivor` action.
-#[derive(Debug)]
-pub(super) struct ChooseSurvivor;
-
-#[async_trait]
-impl Action for ChooseSurvivor {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.choose_survivor",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
-             highest revision.",
-        )
-        .with_args(vec![
-            required_arg(
-                "among",
-                ArgType::Any,
-                "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
-                 `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
-            ),
-            optional_arg(
-                "unread",
-                ArgType::Any,
-                "A map from each member whose data could not be read to the reason. These members are skipped and \
-                 reported. A list of maps is read as for `among`.",
-            ),
-        ])
-        .with_output(output_type())
-        .chooses_survivor()
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        choose_survivor(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.choose_survivor",
+        "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
+         highest revision.",
+    )
+    .with_args(vec![
+        required_arg(
+            "among",
+            ArgType::Any,
+            "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
+             `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
+        ),
+        optional_arg(
+            "unread",
+            ArgType::Any,
+            "A map from each member whose data could not be read to the reason. These members are skipped and \
+             reported. A list of maps is read as for `among`.",
+        ),
+    ])
+    .with_output(output_type())
+    .chooses_survivor()
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, choose_survivor)
 }
 
 fn output_type() -> Type {
@@ -227,9 +212,12 @@ async fn candidate_hashes(
     ground: ComparisonPoint,
 ) -> Result<BTreeMap<MemberName, i64>, (MemberName, Failure)> {
     let mut hashes = BTreeMap::new();
-    for one in choose::remaining_candidates(all) {
-        let hash = Box::pin(candidate_hash(cluster, call, one, ground)).await;
-        hashes.insert(one.member.clone(), hash.map_err(|failure| (one.member.clone(), failure))?);
+    for candidate in choose::remaining_candidates(all) {
+        let hash = Box::pin(candidate_hash(cluster, call, candidate, ground)).await;
+        hashes.insert(
+            candidate.member.clone(),
+            hash.map_err(|failure| (candidate.member.clone(), failure))?,
+        );
     }
     Ok(hashes)
 }
@@ -237,18 +225,21 @@ async fn candidate_hashes(
 async fn candidate_hash(
     cluster: &Cluster,
     call: &Call,
-    one: &SurvivorCandidate,
+    candidate: &SurvivorCandidate,
     ground: ComparisonPoint,
 ) -> Result<i64, Failure> {
     let ComparisonPoint { at, compacted } = ground;
-    if (one.revision, one.compact_revision) == (at, compacted) {
-        return Ok(one.hash_kv);
+    if (candidate.revision, candidate.compact_revision) == (at, compacted) {
+        return Ok(candidate.hash_kv);
     }
-    let member = cluster.member(one.member.as_str()).ok_or_else(|| {
-        Failure::new(ErrorKind::Invalid, format!("member {} is not in the inventory", one.member))
+    let member = cluster.member(candidate.member.as_str()).ok_or_else(|| {
+        Failure::new(
+            ErrorKind::Invalid,
+            format!("member {} is not in the inventory", candidate.member),
+        )
     })?;
-    if !one.scratch
-        && one.compact_revision == compacted
+    if !candidate.scratch
+        && candidate.compact_revision == compacted
         && let Ok(mut api) = EtcdConnection::connect(&cluster.etcd, &member.client, false, RAFT_CALL_TIMEOUT).await
         && let Ok(status) = api.status().await
         && let Ok((hash, is)) = api.hash_kv(at, &status).await
@@ -258,7 +249,7 @@ async fn candidate_hash(
     {
         return Ok(hash);
     }
-    let (name, run, snapshot) = (member.name.clone(), call.run, one.snapshot.as_str().into());
+    let (name, run, snapshot) = (member.name.clone(), call.run, candidate.snapshot.as_str().into());
     let question = HashSnapshot { member: name, run, snapshot, ground };
     request_on_host(cluster, &member.host, question, DATA_DIR_TIMEOUT).await
 }
@@ -283,8 +274,8 @@ impl HostRequest for HashSnapshot {
 
     async fn execute_locally(self, cluster: &Cluster, _: Duration) -> Result<i64, Failure> {
         let member = find_member(cluster, &self.member)?;
-        let places = MemberRunPaths::new(cluster, member, self.run);
-        hash_of_snapshot(cluster, member, &places, &self.snapshot, self.ground).await
+        let paths = MemberRunPaths::new(cluster, member, self.run);
+        hash_of_snapshot(cluster, member, &paths, &self.snapshot, self.ground).await
     }
 }
 
@@ -292,12 +283,12 @@ impl HostRequest for HashSnapshot {
 async fn hash_of_snapshot(
     cluster: &Cluster,
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     snapshot: &Path,
     ground: ComparisonPoint,
 ) -> Result<i64, Failure> {
-    restore::ensure_own_snapshot(places, snapshot).await?;
-    let dir = places.backup_dir().join("hash");
+    restore::ensure_own_snapshot(paths, snapshot).await?;
+    let dir = paths.backup_dir().join("hash");
     let copy = scratch::copy_for_hashing(&dir, member.name.as_str());
     copy.stop_process().await?;
     let lock = copy.lock().await?;
@@ -339,7 +330,7 @@ pub(super) async fn hash_of_copy(
     ComparisonPoint { at, compacted }: ComparisonPoint,
 ) -> Result<i64, Failure> {
     let what = format!("hashing the snapshot of {}", copy.name);
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     for _ in 0..2 {
         let own = lock.try_clone().map_err(|error| io_failure("locking", &copy.lock, &error))?;
         let started = copy.start_until_dropped(cluster, own).await?;

@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
 use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
@@ -44,50 +43,34 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the other members may be without a leader during a defragmentation. This is far longer than an election.
 const MAX_LEADERLESS_TIME: Duration = Duration::from_secs(20);
 
-/// The `etcd.compact` action.
-#[derive(Debug)]
-pub(super) struct CompactHistory;
-
-#[async_trait]
-impl Action for CompactHistory {
-    fn spec(&self) -> ActionSpec {
-        let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
-            to 0.";
-        ActionSpec::new(
-            "etcd.compact",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
-             finish.",
-        )
-        .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
-        .with_output(Type::record([("revision", Type::Int)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compact(on).await
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        vec!["etcdctl compact --physical <revision>".into()]
-    }
+pub(super) fn compact_history_action() -> Action {
+    let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
+        to 0.";
+    let spec = ActionSpec::new(
+        "etcd.compact",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
+         finish.",
+    )
+    .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
+    .with_output(Type::record([("revision", Type::Int)]))
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, compact)
+        .with_commands(|_| vec!["etcdctl compact --physical <revision>".into()])
 }
 
 async fn compact(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("compacting the history");
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("compacting the history");
     let keep = on.call.int("keep").unwrap_or(0).max(0);
-    let revision = voice.api.linearizable_read().await.map_err(failed)?.saturating_sub(keep);
+    let revision = endpoint.api.linearizable_read().await.map_err(failed)?.saturating_sub(keep);
     if revision < 1 {
-        return Ok(CallSuccess {
-            output: Value::map([("revision", Value::Int(0))]),
-            changed: false,
-        });
+        return Ok(CallSuccess::new([("revision", Value::Int(0))], false));
     }
-    let changed = compact_at(&mut voice.api, revision).await.map_err(failed)?;
-    wait_for_compaction(&mut voice.api, revision).await.map_err(failed)?;
-    Ok(CallSuccess { output: Value::map([("revision", Value::Int(revision))]), changed })
+    let changed = compact_at(&mut endpoint.api, revision).await.map_err(failed)?;
+    wait_for_compaction(&mut endpoint.api, revision).await.map_err(failed)?;
+    Ok(CallSuccess::new([("revision", Value::Int(revision))], changed))
 }
 
 /// Compacts the history up to `revision`. Returns false if it was already compacted.
@@ -95,8 +78,8 @@ async fn compact_at(api: &mut EtcdConnection, revision: i64) -> Result<bool, Etc
     let options = CompactionOptions::new().with_physical();
     match call_with_timeout(DATA_DIR_TIMEOUT, api.client().compact(revision, Some(options))).await {
         Ok(_) => Ok(true),
-        Err(trouble) if trouble.detail.contains("has been compacted") => Ok(false),
-        Err(trouble) => Err(trouble),
+        Err(error) if error.detail.contains("has been compacted") => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
@@ -120,60 +103,52 @@ async fn wait_for_compaction(api: &mut EtcdConnection, revision: i64) -> Result<
     }
 }
 
-/// The `etcd.defragment` action.
-#[derive(Debug)]
-pub(super) struct Defragment;
+pub(super) fn defragment_action() -> Action {
+    let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
+    let spec = ActionSpec::new(
+        "etcd.defragment",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Waits for the member to catch up, then defragments its database to release free space. The member \
+         does not respond during defragmentation.",
+    )
+    .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
+    .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
+    .with_role(Role::Defragment)
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, defragment).with_commands(defragment_commands)
+}
 
-#[async_trait]
-impl Action for Defragment {
-    fn spec(&self) -> ActionSpec {
-        let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
-        ActionSpec::new(
-            "etcd.defragment",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Waits for the member to catch up, then defragments its database to release free space. The member \
-             does not respond during defragmentation.",
-        )
-        .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
-        .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
-        .with_role(Role::Defragment)
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let member = on.member()?;
-        let what = format!("defragmenting {}", member.name);
-        let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
-        let api =
-            EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT)
-                .await;
-        let mut api = api.map_err(failed)?;
-        Box::pin(ensure_voters_in_sync(on)).await?;
-        ensure_caught_up(on, &mut api, &member.name).await?;
-        let before = api.status().await.map_err(failed)?;
-        ensure_expected_member(on, &member.name, before.member_id)?;
-        let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
-        tokio::select! {
-            answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
-            () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
-                let message = format!(
-                    "{what}: the member does not respond, and the other members have lost their leader. \
-                     Defragmentation may still be running"
-                );
-                return Err(Failure::new(ErrorKind::Unavailable, message));
-            }
+async fn defragment(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let member = on.member()?;
+    let what = format!("defragmenting {}", member.name);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
+    let api =
+        EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT).await;
+    let mut api = api.map_err(failed)?;
+    Box::pin(ensure_voters_in_sync(on)).await?;
+    ensure_caught_up(on, &mut api, &member.name).await?;
+    let before = api.status().await.map_err(failed)?;
+    ensure_expected_member(on, &member.name, before.member_id)?;
+    let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
+    tokio::select! {
+        answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
+        () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
+            let message = format!(
+                "{what}: the member does not respond, and the other members have lost their leader. \
+                 Defragmentation may still be running"
+            );
+            return Err(Failure::new(ErrorKind::Unavailable, message));
         }
-        let after = api.status().await.map_err(failed)?.db_size;
-        let freed = Value::Int((before.db_size - after).max(0));
-        let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
-        Ok(CallSuccess { output, changed: after < before.db_size })
     }
+    let after = api.status().await.map_err(failed)?.db_size;
+    let freed = Value::Int((before.db_size - after).max(0));
+    Ok(CallSuccess::new([("bytes", Value::Int(after)), ("freed", freed)], after < before.db_size))
+}
 
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        vec![format!("etcdctl --endpoints {} defrag", member.client)]
-    }
+fn defragment_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(member) = on.member() else { return Vec::new() };
+    vec![format!("etcdctl --endpoints {} defrag", member.client)]
 }
 
 /// Fails if the call has an `id`, and a different member answered.
@@ -225,9 +200,8 @@ async fn ensure_caught_up(
     let began = Instant::now();
     loop {
         let status = api.status().await;
-        let status = status.map_err(|trouble| {
-            trouble.to_failure(&format!("reading the applied index of {member}"))
-        })?;
+        let status = status
+            .map_err(|error| error.to_failure(&format!("reading the applied index of {member}")))?;
         if status.applied_index >= agreed {
             return Ok(());
         }
@@ -244,37 +218,27 @@ async fn ensure_caught_up(
     }
 }
 
-/// The `etcd.disarm_alarm` action.
-#[derive(Debug)]
-pub(super) struct DisarmAlarm;
+pub(super) fn disarm_alarm_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.disarm_alarm",
+        ChangeScope::Store,
+        OnResume::Rerun,
+        "Disarms all alarms of the given kind, on every member.",
+    )
+    .with_args(vec![required_arg(
+        "alarm",
+        ArgType::Word(&[NOSPACE, CORRUPT]),
+        "The kind of alarm.",
+    )])
+    .with_role(Role::DisarmAlarm);
+    Action::new(spec, disarm).with_commands(disarm_alarm_commands)
+}
 
-#[async_trait]
-impl Action for DisarmAlarm {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.disarm_alarm",
-            ChangeScope::Store,
-            OnResume::Rerun,
-            "Disarms all alarms of the given kind, on every member.",
-        )
-        .with_args(vec![required_arg(
-            "alarm",
-            ArgType::Word(&[NOSPACE, CORRUPT]),
-            "The kind of alarm.",
-        )])
-        .with_role(Role::DisarmAlarm)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        disarm(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        // etcdctl disarms alarms of every kind, and a corrupt member must not accept writes again.
-        let is_meant = on.call.text("alarm") == Some(CORRUPT);
-        let guard = if is_meant { "" } else { "etcdctl alarm list | grep CORRUPT || " };
-        vec![format!("{guard}etcdctl alarm disarm")]
-    }
+fn disarm_alarm_commands(on: ActionContext<'_>) -> Vec<String> {
+    // etcdctl disarms alarms of every kind, and a corrupt member must not accept writes again.
+    let is_meant = on.call.text("alarm") == Some(CORRUPT);
+    let guard = if is_meant { "" } else { "etcdctl alarm list | grep CORRUPT || " };
+    vec![format!("{guard}etcdctl alarm disarm")]
 }
 
 async fn disarm(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
@@ -283,15 +247,15 @@ async fn disarm(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     } else {
         AlarmType::Nospace
     };
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("disarming an alarm");
-    let asked = voice.api.client().alarm(AlarmAction::Get, kind, None);
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("disarming an alarm");
+    let asked = endpoint.api.client().alarm(AlarmAction::Get, kind, None);
     let standing = call_with_timeout(RAFT_CALL_TIMEOUT, asked).await.map_err(failed)?;
     for alarm in standing.alarms() {
         // Use the alarm's own member ID, which may belong to a removed member.
         let mut options = AlarmOptions::new();
         options.with_member(alarm.member_id());
-        let disarmed = voice.api.client().alarm(AlarmAction::Deactivate, kind, Some(options));
+        let disarmed = endpoint.api.client().alarm(AlarmAction::Deactivate, kind, Some(options));
         call_with_timeout(RAFT_CALL_TIMEOUT, disarmed).await.map_err(failed)?;
     }
     Ok(done_without_output(!standing.alarms().is_empty()))

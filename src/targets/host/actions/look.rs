@@ -8,7 +8,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
@@ -38,7 +37,7 @@ use quorate_domain::{
     etcd::probe::reading::UnknownReadingCause,
     inventory::{Member, Tls, platform::PlatformCapability},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, CallSuccess, Failure, Role},
         expr::{Type, Value},
         vocabulary::DATA_STATES,
     },
@@ -49,72 +48,56 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long etcd may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `host.service.look`.
-#[derive(Debug)]
-pub(super) struct ProbeMemberService;
-
-#[async_trait]
-impl Action for ProbeMemberService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.look",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
-             `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
-             be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
-             on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
-             settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
-             units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
-             (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
-             that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
-             holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
-             absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
-             (what etcd logged then), `forces` \
-             (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([
-            ("running", Type::Bool),
-            ("pid", Type::Int),
-            ("answers", Type::Bool),
-            ("hangs", Type::Bool),
-            ("hangs_on", Type::Word(&["signal", "disk"])),
-            ("why", Type::Str),
-            ("crashing", Type::Bool),
-            ("concealed", Type::Bool),
-            ("elsewhere", Type::Bool),
-            ("forces", Type::Str),
-            ("masked", Type::Bool),
-            ("left_by", Type::Str),
-            ("disabled", Type::Bool),
-            ("data", Type::Word(DATA_STATES)),
-            ("owner", ETCD_ID_TYPE),
-            ("database", Type::Bool),
-            ("keys_of", ETCD_ID_TYPE),
-            ("lists", Type::list(ETCD_ID_TYPE)),
-            ("unwritable", Type::Str),
-            ("unstartable", Type::Str),
-            ("unjoinable", Type::Str),
-            ("quota", Type::Int),
-            ("on_demand", Type::Bool),
-            ("maskable", Type::Bool),
-            ("repointed", Type::Str),
-            ("failed", Type::Str),
-            ("exit_error", Type::Str),
-            ("stopped", Type::Bool),
-        ]))
-        .with_role(Role::ReadService)
-    }
-
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        probe_member_service(on).await
-    }
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "host.service.look",
+        "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
+         `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
+         be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
+         on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
+         settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
+         units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
+         (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
+         that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
+         holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
+         absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
+         (what etcd logged then), `forces` \
+         (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([
+        ("running", Type::Bool),
+        ("pid", Type::Int),
+        ("answers", Type::Bool),
+        ("hangs", Type::Bool),
+        ("hangs_on", Type::Word(&["signal", "disk"])),
+        ("why", Type::Str),
+        ("crashing", Type::Bool),
+        ("concealed", Type::Bool),
+        ("elsewhere", Type::Bool),
+        ("forces", Type::Str),
+        ("masked", Type::Bool),
+        ("left_by", Type::Str),
+        ("disabled", Type::Bool),
+        ("data", Type::Word(DATA_STATES)),
+        ("owner", ETCD_ID_TYPE),
+        ("database", Type::Bool),
+        ("keys_of", ETCD_ID_TYPE),
+        ("lists", Type::list(ETCD_ID_TYPE)),
+        ("unwritable", Type::Str),
+        ("unstartable", Type::Str),
+        ("unjoinable", Type::Str),
+        ("quota", Type::Int),
+        ("on_demand", Type::Bool),
+        ("maskable", Type::Bool),
+        ("repointed", Type::Str),
+        ("failed", Type::Str),
+        ("exit_error", Type::Str),
+        ("stopped", Type::Bool),
+    ]))
+    .with_role(Role::ReadService);
+    Action::new(spec, probe_member_service).on_host()
 }
 
 /// Whether etcd may be behind a peer port: it answers, rejects quorate's credentials, or accepts the connection and
@@ -138,26 +121,26 @@ async fn may_be_etcd_peer_port(files: Option<&Tls>, url: &str) -> bool {
 }
 
 /// The outputs that describe the member's data directories. Blocks on file I/O.
-fn data_dir_outputs(places: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
+fn data_dir_outputs(paths: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
     let mut fields = vec![
-        ("data", Value::str(files::data_state(places)?.label())),
-        ("database", Value::Bool(database::may_hold_writes(places)?)),
+        ("data", Value::str(files::data_state(paths)?.label())),
+        ("database", Value::Bool(database::may_hold_writes(paths)?)),
     ];
-    fields.extend(wal_owner_output(&places.wal()));
-    fields.extend(origin_cluster_outputs(places)?);
-    fields.extend(mounts::unwritable_reason(places).map(|why| ("unwritable", Value::str(why))));
+    fields.extend(wal_owner_output(&paths.wal()));
+    fields.extend(origin_cluster_outputs(paths)?);
+    fields.extend(mounts::unwritable_reason(paths).map(|why| ("unwritable", Value::str(why))));
     Ok(fields)
 }
 
 /// The cluster that wrote the keys in the member's database, and that cluster's members. Blocks on file I/O.
-fn origin_cluster_outputs(places: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
-    let Some(cluster) = wal::cluster_id(&places.wal()) else { return Ok(Vec::new()) };
-    if !database::may_hold_keys(places)? {
+fn origin_cluster_outputs(paths: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>, Failure> {
+    let Some(cluster) = wal::cluster_id(&paths.wal()) else { return Ok(Vec::new()) };
+    if !database::may_hold_keys(paths)? {
         return Ok(Vec::new());
     }
     let text = |id: EtcdId| Value::str(id.to_string());
     let listed =
-        database::member_ids(places).map(|ids| Value::list(ids.into_iter().map(text).collect()));
+        database::member_ids(paths).map(|ids| Value::list(ids.into_iter().map(text).collect()));
     Ok([("keys_of", text(cluster))].into_iter().chain(listed.map(|ids| ("lists", ids))).collect())
 }
 
@@ -177,7 +160,7 @@ async fn stays_up(on: ActionContext<'_>) -> Result<bool, Failure> {
 }
 
 async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let found = state_ignoring_blocked_start(member).await?;
     let ends_again = matches!(&found, ConfirmedServiceState::Runs(process) if exits_again_soon(member, process).await?);
     let hangs = match &found {
@@ -185,7 +168,7 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         ConfirmedServiceState::Down | ConfirmedServiceState::Changes => None,
     };
     let forces = find_force_source(member, &found, hangs).await?;
-    let data = read_data_outputs(places, hangs).await?;
+    let data = read_data_outputs(paths, hangs).await?;
     let is_readable = matches!(hangs, None | Some(HangCause::Signal));
     let repointed = if is_readable { data_dir_mismatch(member).await? } else { None };
     let unstartable = start_obstacle(member).await.or_else(|| repointed.clone());
@@ -230,32 +213,32 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
         .chain(quota.map(|bytes| ("quota", Value::Int(bytes))))
         .chain(data);
-    Ok(CallSuccess { output: Value::map(fields), changed: false })
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// What the member's data directory holds, as far as a hung process leaves it readable.
 async fn read_data_outputs(
-    places: MemberRunPaths,
+    paths: MemberRunPaths,
     hangs: Option<HangCause>,
 ) -> Result<Vec<(&'static str, Value)>, Failure> {
     Ok(match hangs {
         // The disk that blocks the process could block this read too, so read little and use a timeout. The member ID
         // in the WAL shows whether this host really holds the member's data.
         Some(hang) => {
-            let log = places.wal();
+            let log = paths.wal();
             let whose = move |_: &_| {
                 let origin = if hang == HangCause::Signal {
-                    origin_cluster_outputs(&places)?
+                    origin_cluster_outputs(&paths)?
                 } else {
                     Vec::new()
                 };
-                Ok(wal_owner_output(&places.wal()).into_iter().chain(origin).collect())
+                Ok(wal_owner_output(&paths.wal()).into_iter().chain(origin).collect())
             };
             files::blocking_read_with_timeout(&log, RESPONSE_TIMEOUT, whose)
                 .await
                 .unwrap_or_default()
         }
-        None => run_blocking(move |_| data_dir_outputs(&places)).await?,
+        None => run_blocking(move |_| data_dir_outputs(&paths)).await?,
     })
 }
 

@@ -3,8 +3,6 @@
 //! systemd reports success before the restart has happened, so the action waits for a new main process that stays
 //! alive. It also starts a stopped service: a kubelet that exits with 0 stays down under `Restart=on-failure`.
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, required_arg},
     host::{
@@ -22,7 +20,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
-            InterruptedCallStatus, OnResume,
+            InterruptedCallStatus, OnResume, int_value,
         },
         expr::{Type, Value},
     },
@@ -37,90 +35,82 @@ pub(super) fn service_args() -> Vec<ArgSpec> {
     ]
 }
 
-/// `host.service.restart`.
-#[derive(Debug)]
-pub(super) struct RestartService;
+pub(super) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.restart",
+        ChangeScope::Service,
+        OnResume::Probe,
+        "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
+         running. Refuses a unit that is masked, or that is down and disabled.",
+    )
+    .with_args(service_args())
+    .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
+    .with_timeout(std::time::Duration::from_mins(3))
+    .affects_only_stateless_service();
+    Action::new(spec, restart_service)
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .on_host()
+        .with_commands(commands)
+}
 
-#[async_trait]
-impl Action for RestartService {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.restart",
-            ChangeScope::Service,
-            OnResume::Probe,
-            "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
-             running. Refuses a unit that is masked, or that is down and disabled.",
-        )
-        .with_args(service_args())
-        .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
-        .with_timeout(std::time::Duration::from_mins(3))
-        .affects_only_stateless_service()
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let properties = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
+    Ok(process_identity_value(unit::main(&properties, STATUS_TIMEOUT).await?))
+}
+
+async fn restart_service(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let name = unit_of(on)?;
+    let properties = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let old = unit::main(&properties, STATUS_TIMEOUT).await?;
+    ensure_unit_enabled(on.host()?, &properties, old)?;
+    ensure_unit_affects_no_member(on, &properties).await?;
+    if old.is_some() {
+        ensure_kubelet_restart_safe(on).await?;
     }
+    Ok(restart_output(on, unit::restart(name, old).await?))
+}
 
-    fn runs_on_member_host(&self) -> bool {
-        true
-    }
-
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
-        Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let name = unit_of(on)?;
-        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-        let old = unit::main(&shown, STATUS_TIMEOUT).await?;
-        ensure_unit_enabled(on.host()?, &shown, old)?;
-        ensure_unit_affects_no_member(on, &shown).await?;
-        if old.is_some() {
-            ensure_kubelet_restart_safe(on).await?;
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    let name = unit_of(on)?;
+    let properties = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+    let now = unit::main(&properties, STATUS_TIMEOUT).await?;
+    Ok(match now {
+        Some(now) if process_identity_value(Some(now)) != *before => {
+            InterruptedCallStatus::Done(restart_output(on, now))
         }
-        Ok(restart_output(on, unit::restart(name, old).await?))
-    }
+        Some(now) if !properties.has_job() => InterruptedCallStatus::not_done(format!(
+            "{name} is still running as process {}",
+            now.pid
+        )),
+        // Starting the unit again is harmless, whatever happened to the interrupted restart.
+        None if properties.get("ActiveState") != "activating" => {
+            InterruptedCallStatus::not_done(format!("{name} is not running"))
+        }
+        Some(_) | None => {
+            InterruptedCallStatus::Unknown(format!("systemd is still starting or stopping {name}"))
+        }
+    })
+}
 
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        let name = unit_of(on)?;
-        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-        let now = unit::main(&shown, STATUS_TIMEOUT).await?;
-        Ok(match now {
-            Some(now) if process_identity_value(Some(now)) != *before => {
-                InterruptedCallStatus::Done(restart_output(on, now))
-            }
-            Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
-                "{name} is still running as process {}",
-                now.pid
-            )),
-            // Starting the unit again is harmless, whatever happened to the interrupted restart.
-            None if shown.get("ActiveState") != "activating" => {
-                InterruptedCallStatus::not_done(format!("{name} is not running"))
-            }
-            Some(_) | None => InterruptedCallStatus::Unknown(format!(
-                "systemd is still starting or stopping {name}"
-            )),
-        })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let host = on.call.text("host").unwrap_or("<host>");
-        let unit = unit_of(on).unwrap_or_else(|_| on.call.text("service").unwrap_or("<service>"));
-        vec![format!("systemctl restart {unit} [on {host}]")]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let host = on.call.text("host").unwrap_or("<host>");
+    let unit = unit_of(on).unwrap_or_else(|_| on.call.text("service").unwrap_or("<service>"));
+    vec![format!("systemctl restart {unit} [on {host}]")]
 }
 
 fn process_identity_value(main: Option<ProcessIdentity>) -> Value {
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let fields = main.map(|main| [("pid", int(main.pid.into())), ("ticks", int(main.ticks))]);
+    let fields = main.map(|main| [("pid", int_value(main.pid)), ("ticks", int_value(main.ticks))]);
     Value::map(fields.into_iter().flatten())
 }
 
 /// The action's result. `at` is the time of the request, by the server's clock.
 fn restart_output(on: ActionContext<'_>, new: ProcessIdentity) -> CallSuccess {
     let output = [("pid", Value::Int(new.pid.into())), ("at", Value::Time(on.call.started_at.0))];
-    CallSuccess { output: Value::map(output), changed: true }
+    CallSuccess::new(output, true)
 }
 
 /// The service that a call names.
@@ -145,11 +135,11 @@ pub(super) fn unit_of(on: ActionContext<'_>) -> Result<&str, Failure> {
 /// Refuses a unit that an operator turned off. A disabled unit that is running counts as in use.
 fn ensure_unit_enabled(
     host: &HostName,
-    shown: &UnitProperties,
+    properties: &UnitProperties,
     old: Option<ProcessIdentity>,
 ) -> Result<(), Failure> {
-    let id = shown.id();
-    let (is, undo) = match unit::masked_or_disabled(shown) {
+    let id = properties.id();
+    let (is, undo) = match unit::masked_or_disabled(properties) {
         Some(ServiceOffReason::Masked) => ("masked", "unmask"),
         Some(ServiceOffReason::Disabled) if old.is_none() => ("down and disabled", "enable"),
         Some(ServiceOffReason::Disabled | ServiceOffReason::NoManifest) | None => return Ok(()),
@@ -165,14 +155,14 @@ fn ensure_unit_enabled(
 /// an alias or a dependency must not bypass.
 pub(super) async fn ensure_unit_affects_no_member(
     on: ActionContext<'_>,
-    shown: &UnitProperties,
+    properties: &UnitProperties,
 ) -> Result<(), Failure> {
     let host = on.host()?;
     for member in on.cluster.etcd.members.iter().filter(|member| member.host == *host) {
-        if unit_runs_member(member, shown).await {
+        if unit_runs_member(member, properties).await {
             let message = format!(
                 "{} runs etcd member {}. It can be restarted only as a member, not as a service of {host}",
-                shown.id(),
+                properties.id(),
                 member.name
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
@@ -180,12 +170,12 @@ pub(super) async fn ensure_unit_affects_no_member(
         let Service::Systemd(own) = &member.service else { continue };
         if unit::unit_properties(&own.name, STATUS_TIMEOUT)
             .await
-            .is_ok_and(|own| shown.restart_affects(&own))
+            .is_ok_and(|own| properties.restart_affects(&own))
         {
             let message = format!(
                 "restarting {} would also start or restart {} (etcd member {}) and bypass the safety checks for \
                  members. If that member is down, repair it first. Otherwise, remove the dependency between the units",
-                shown.id(),
+                properties.id(),
                 own.name,
                 member.name
             );
@@ -195,18 +185,18 @@ pub(super) async fn ensure_unit_affects_no_member(
     Ok(())
 }
 
-async fn unit_runs_member(member: &Member, shown: &UnitProperties) -> bool {
+async fn unit_runs_member(member: &Member, properties: &UnitProperties) -> bool {
     match &member.service {
         Service::Systemd(own) => {
             let own = unit::unit_properties(&own.name, STATUS_TIMEOUT).await;
-            own.is_ok_and(|own| own.id() == shown.id())
+            own.is_ok_and(|own| own.id() == properties.id())
         }
         Service::Command(_)
         | Service::StaticPod(_)
         | Service::StatefulSet(_)
         | Service::External => {
             let process = service::running_process(member, STATUS_TIMEOUT).await.ok().flatten();
-            let own = shown.cgroup_pids(STATUS_TIMEOUT).await.unwrap_or_default();
+            let own = properties.cgroup_pids(STATUS_TIMEOUT).await.unwrap_or_default();
             process.is_some_and(|process| own.contains(&process.pid))
         }
     }

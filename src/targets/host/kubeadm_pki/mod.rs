@@ -20,6 +20,7 @@ use super::{
     process::{child::ChildLifetime, command},
     storage::files::{self, exists, io_failure, run_blocking},
 };
+use crate::clock::now;
 use quorate_domain::{
     base::{id::RunId, text, time::Time, x509::Certificate},
     rules::action::{ErrorKind, Failure},
@@ -71,7 +72,9 @@ impl CertificateFile {
         let pem = if is_kubeconfig(&path) { embedded_certificate(&content) } else { Some(content) };
         let der = pem.and_then(|pem| CertificateDer::from_pem_slice(&pem).ok());
         let parsed = der.as_deref().and_then(Certificate::parse);
-        let Some((parsed, (_, until))) = parsed.and_then(|one| Some((one, one.validity()?))) else {
+        let Some((parsed, (_, until))) =
+            parsed.and_then(|certificate| Some((certificate, certificate.validity()?)))
+        else {
             let message = format!("{} has no certificate that kubeadm can renew", path.display());
             return Err(Failure::new(ErrorKind::Invalid, message));
         };
@@ -98,10 +101,6 @@ fn embedded_certificate(kubeconfig: &[u8]) -> Option<Vec<u8>> {
     let context = named(&config["contexts"], &config["current-context"])?;
     let user = named(&config["users"], &context["context"]["user"])?;
     STANDARD.decode(user["user"]["client-certificate-data"].as_str()?).ok()
-}
-
-fn now() -> Time {
-    Time(jiff::Timestamp::now().as_millisecond())
 }
 
 /// The entries of `LEAF_FILES` that exist in `dir`.

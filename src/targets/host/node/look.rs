@@ -5,7 +5,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use futures::future::{join, join_all};
@@ -18,9 +18,10 @@ use super::{
     unit::{self, flag_path, flag_values},
 };
 use crate::{
+    clock::now,
     host::{
         process,
-        remote::{HostRequest, request_on_host},
+        remote::{Access, HostRequest, request_on_host},
         storage::files,
     },
     net::{expiry::first_certificate_in_file, http},
@@ -68,8 +69,8 @@ impl HostRequest for HostProbeRequest {
         Vec::new()
     }
 
-    fn affected_services(&self) -> Option<Vec<(HostName, String)>> {
-        Some(Vec::new()) // the probe covers only the services that the host's allowlists permit
+    fn access(&self) -> Access {
+        Access::Nothing
     }
 
     async fn execute_locally(
@@ -79,9 +80,9 @@ impl HostRequest for HostProbeRequest {
     ) -> Result<HostObservation, Failure> {
         let services = cluster.hosts.get(&self.0).map(|host| &host.services);
         let services = services.into_iter().flatten();
-        let looks =
+        let probes =
             services.map(async |(name, service)| (name, probe_service(name, service, limit).await));
-        let (services, disks) = join(join_all(looks), probe_disks(limit)).await;
+        let (services, disks) = join(join_all(probes), probe_disks(limit)).await;
         let mut seen = HostObservation { now: now(), disks, ..HostObservation::default() };
         let mut files: Vec<(String, PathBuf)> = DEFAULT_CERTIFICATE_PATHS
             .iter()
@@ -106,10 +107,6 @@ impl HostRequest for HostProbeRequest {
                 .collect();
         Ok(seen)
     }
-}
-
-fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Probes one service. Returns its state and its command line or manifest.

@@ -7,11 +7,14 @@ use std::{
     fs,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use super::platform_of;
-use crate::host::{process, storage::files};
+use crate::{
+    clock::now,
+    host::{process, storage::files},
+};
 use quorate_domain::{
     base::time::Time, etcd::probe::exit::MemberExit, inventory::Member, rules::action::Failure,
 };
@@ -36,8 +39,7 @@ pub(in crate::host) async fn last_exit(
 
 /// When the first process started, which also covers a host that is a container.
 fn boot_time() -> Option<Time> {
-    let now = Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).ok()?);
-    Some(now.before(process::age(1)?))
+    Some(now().before(process::age(1)?))
 }
 
 /// When a WAL directory and its files last changed.
@@ -55,7 +57,7 @@ impl WalChangeTimes {
         let newest = |extension: &str| {
             let such = entries.iter().filter(|it| it.extension().is_some_and(|e| e == extension));
             such.map(|path| change_time(path))
-                .try_fold(None, |all: Option<Time>, one| one.map(|one| all.max(Some(one))))
+                .try_fold(None, |all: Option<Time>, time| time.map(|time| all.max(Some(time))))
         };
         Ok(Self { directory: change_time(dir)?, log: newest("wal")?, spare: newest("tmp")? })
     }

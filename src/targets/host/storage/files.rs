@@ -341,12 +341,12 @@ pub(crate) fn remove_created_path(path: &Path) -> Result<bool, Failure> {
 }
 
 /// Whether a member's data is there.
-pub(crate) fn data_state(places: &MemberRunPaths) -> Result<DataState, Failure> {
-    if !exists(&places.data_dir)? {
+pub(crate) fn data_state(paths: &MemberRunPaths) -> Result<DataState, Failure> {
+    if !exists(&paths.data_dir)? {
         return Ok(DataState::Missing);
     }
-    let wal = places.wal();
-    if !exists(&places.data_dir.join("member"))? || !exists(&wal)? {
+    let wal = paths.wal();
+    if !exists(&paths.data_dir.join("member"))? || !exists(&wal)? {
         return Ok(DataState::Empty);
     }
     let logs = sorted_dir_entries(&wal)?
@@ -397,6 +397,15 @@ pub(crate) fn free_bytes(path: &Path) -> Result<u64, Failure> {
 /// accepts such bytes in comments.
 pub(in crate::host) fn read_lossy(path: &Path) -> io::Result<String> {
     fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// A file's text, or `None` if it does not exist.
+pub(crate) fn read_optional_file(file: &Path) -> Result<Option<String>, Failure> {
+    match fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_failure("reading", file, &error)),
+    }
 }
 
 #[cfg(test)]

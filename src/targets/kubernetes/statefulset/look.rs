@@ -11,11 +11,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    lease,
-    set::{LiveStatefulSet, container_status},
-};
-use crate::{kubernetes::api, net::http::RequestFailure};
+use super::set::{LiveStatefulSet, container_status};
+use crate::{clock::now, kubernetes::api, net::http::RequestFailure};
 use quorate_domain::{
     base::time::Time,
     etcd::probe::{
@@ -66,11 +63,11 @@ pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> Pod
         });
         Ok(join_all(each).await)
     });
-    let told = tokio::time::timeout(limit, asked).await;
-    let told = told.unwrap_or_else(|_| {
+    let pods = tokio::time::timeout(limit, asked).await;
+    let pods = pods.unwrap_or_else(|_| {
         Err(RequestFailure::timed_out(limit).to_failure("querying Kubernetes"))
     });
-    told.unwrap_or_else(|failure| {
+    pods.unwrap_or_else(|failure| {
         members
             .iter()
             .map(|_| {
@@ -80,19 +77,20 @@ pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> Pod
     })
 }
 
-/// Merges the pod and volume readings `told` into the members' evidence. The cluster's persistent volumes are listed
+/// Merges the pod and volume readings into the members' evidence. The cluster's persistent volumes are listed
 /// too, to show whether a volume was deleted, but only while some member reports no leader.
 pub(crate) async fn merge_pod_readings(
     cluster: &Cluster,
-    told: PodReadings,
+    pods: PodReadings,
     members: &mut EvidenceByMember,
 ) {
     let is_led = |name: &str| members.get(name)?.client.value()?.leader;
-    let is_well = cluster.etcd.members.iter().all(|one| is_led(one.name.as_str()).is_some());
-    let is_asked = !is_well && told.iter().any(|(process, _)| process.is_some());
+    let is_healthy =
+        cluster.etcd.members.iter().all(|member| is_led(member.name.as_str()).is_some());
+    let is_asked = !is_healthy && pods.iter().any(|(process, _)| process.is_some());
     let listed = async { if is_asked { Box::pin(list_volume_names(cluster)).await } else { None } };
     let attached = tokio::time::timeout(cluster.probe_timeout, listed).await.ok().flatten();
-    for (member, (process, mut data)) in cluster.etcd.members.iter().zip(told) {
+    for (member, (process, mut data)) in cluster.etcd.members.iter().zip(pods) {
         let Some(readings) = members.get_mut(&member.name) else { continue };
         if let ReadingValue::Known(data) = &mut data {
             data.attached.clone_from(&attached);
@@ -127,8 +125,7 @@ impl LiveStatefulSet<'_> {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
         let spec = self.find_at(&path).await?.unwrap_or_default()["spec"].take();
         let lasts = Duration::from_secs(spec["leaseDurationSeconds"].as_u64().unwrap_or(0));
-        let is_heard =
-            parse_time(&spec["renewTime"]).is_some_and(|at| lease::now().since(at) <= lasts);
+        let is_heard = parse_time(&spec["renewTime"]).is_some_and(|at| now().since(at) <= lasts);
         Ok((!is_heard).then_some(node))
     }
 }
@@ -146,7 +143,7 @@ async fn probe_process(
             format!("the kubelet on node {node} is unresponsive"),
         ));
     }
-    Ok(process_from_status(container_status(&pod, set.etcd_container()), lease::now()))
+    Ok(process_from_status(container_status(&pod, set.etcd_container()), now()))
 }
 
 fn process_from_status(status: &Json, now: Time) -> ReadingValue<Option<Process>> {
@@ -204,7 +201,7 @@ struct VolumeMetadata {
 /// The names of all persistent volumes, or `None` if they cannot be listed.
 async fn list_volume_names(cluster: &Cluster) -> Option<Vec<String>> {
     let (set, mut all) = (LiveStatefulSet::fetch(cluster).await.ok()?, Vec::new());
-    let take = |one: ListedVolume| all.push(one.metadata.name);
+    let take = |volume: ListedVolume| all.push(volume.metadata.name);
     let path = "/api/v1/persistentvolumes";
     api::list_paginated(&set.server.client, path, 500, cluster.probe_timeout, take).await.ok()?;
     Some(all)

@@ -5,8 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, done_without_output, member_arg},
     etcd::actions::force,
@@ -32,91 +30,65 @@ use quorate_domain::{
 /// than the time limit of `probe_earlier_start` as a whole.
 const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The `etcd.scratch_start` action.
-#[derive(Debug)]
-pub(crate) struct ScratchStart;
-
-#[async_trait]
-impl Action for ScratchStart {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.scratch_start",
-            ChangeScope::OwnFiles,
-            OnResume::Probe,
-            "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
-             data can be read.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([
-            ("pid", Type::Int),
-            ("endpoint", Type::Str),
-            ("cluster_id", ETCD_ID_TYPE),
-            ("revision", Type::Int),
-            ("alone", Type::Bool),
-            ("commit_index", Type::Int),
-            ("discarded", Type::Int),
-        ]))
-        .undone_by("etcd.scratch_stop")
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        start_scratch_copy(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        _before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        probe_earlier_start(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        vec![format!(
-            "unshare --net {} --force-new-cluster --data-dir={}",
-            on.cluster.etcd.tools.etcd.display(),
-            places.copied_data("scratch").display()
-        )]
-    }
+pub(crate) fn scratch_start_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.scratch_start",
+        ChangeScope::OwnFiles,
+        OnResume::Probe,
+        "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
+         data can be read.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([
+        ("pid", Type::Int),
+        ("endpoint", Type::Str),
+        ("cluster_id", ETCD_ID_TYPE),
+        ("revision", Type::Int),
+        ("alone", Type::Bool),
+        ("commit_index", Type::Int),
+        ("discarded", Type::Int),
+    ]))
+    .undone_by("etcd.scratch_stop")
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, start_scratch_copy)
+        .with_probe(probe_earlier_start)
+        .with_commands(scratch_start_commands)
 }
 
-/// The `etcd.scratch_stop` action.
-#[derive(Debug)]
-pub(crate) struct ScratchStop;
+fn scratch_start_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
+    vec![format!(
+        "unshare --net {} --force-new-cluster --data-dir={}",
+        on.cluster.etcd.tools.etcd.display(),
+        paths.copied_data("scratch").display()
+    )]
+}
 
-#[async_trait]
-impl Action for ScratchStop {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.scratch_stop",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
-             disk has become read-only.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![member_arg()])
-    }
+pub(crate) fn scratch_stop_action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.scratch_stop",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
+         disk has become read-only.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![member_arg()]);
+    Action::new(spec, stop_scratch_copy).with_commands(scratch_stop_commands)
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        stop_scratch_copy(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(places) = on.data_paths() else { return Vec::new() };
-        vec![format!("rm -r {}", places.backup_dir().join("scratch").display())]
-    }
+fn scratch_stop_commands(on: ActionContext<'_>) -> Vec<String> {
+    let Ok(paths) = on.data_paths() else { return Vec::new() };
+    vec![format!("rm -r {}", paths.backup_dir().join("scratch").display())]
 }
 
 async fn stop_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let places = on.data_paths()?;
-    let copy = ScratchCopy::for_member(&places, on.member()?.name.as_str());
-    let ended = copy.stop_process().await? | force::stop_leftover_copy(&places, &copy.name).await?;
-    let dir = places.backup_dir().join("scratch");
-    let place = places.backup_dir().to_owned();
+    let paths = on.data_paths()?;
+    let copy = ScratchCopy::for_member(&paths, on.member()?.name.as_str());
+    let ended = copy.stop_process().await? | force::stop_leftover_copy(&paths, &copy.name).await?;
+    let dir = paths.backup_dir().join("scratch");
+    let place = paths.backup_dir().to_owned();
     if run_blocking(move |_| Ok(mounts::is_read_only(&place) || !files::exists(&place)?)).await? {
         return Ok(done_without_output(ended)); // Nothing can be removed, and the lock file cannot be created.
     }
@@ -127,8 +99,8 @@ async fn stop_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure
 }
 
 async fn start_scratch_copy(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (cluster, member, places) = (on.cluster, on.member()?, on.data_paths()?);
-    let copy = ScratchCopy::for_member(&places, member.name.as_str());
+    let (cluster, member, paths) = (on.cluster, on.member()?, on.data_paths()?);
+    let copy = ScratchCopy::for_member(&paths, member.name.as_str());
     if let Some(done) = output_if_serving(cluster, &copy, false).await {
         return Ok(done);
     }
@@ -197,7 +169,7 @@ async fn scratch_start_output(
         ("alone", Value::Bool(is_alone)),
         ("discarded", Value::Int(before.discarded)),
     ];
-    CallSuccess { output: Value::map(fields.into_iter().chain(commit)), changed }
+    CallSuccess::new(fields.into_iter().chain(commit), changed)
 }
 
 #[cfg(test)]
@@ -223,14 +195,14 @@ mod tests {
         let cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], tools);
         let call = mk_call("etcd.scratch_start", &[("member", Value::str("m2"))]);
         let cluster = Arc::new(cluster);
-        let places = MemberRunPaths::new(&cluster, cluster.member("m2").unwrap(), call.run);
-        fs::create_dir_all(places.copied_data("scratch").join("member")).unwrap();
+        let paths = MemberRunPaths::new(&cluster, cluster.member("m2").unwrap(), call.run);
+        fs::create_dir_all(paths.copied_data("scratch").join("member")).unwrap();
         let failure =
             start_scratch_copy(ActionContext { cluster: &cluster, call: &call }).await.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Tool);
-        let log = places.backup_dir().join("scratch.log").display().to_string();
-        for told in ["the copy of m2", "cannot be repaired: walpb: crc mismatch", &log] {
-            assert!(failure.message.contains(told), "{told}: {}", failure.message);
+        let log = paths.backup_dir().join("scratch.log").display().to_string();
+        for expected in ["the copy of m2", "cannot be repaired: walpb: crc mismatch", &log] {
+            assert!(failure.message.contains(expected), "{expected}: {}", failure.message);
         }
     }
 }

@@ -6,7 +6,6 @@
 
 use std::{path::Path, time::Duration};
 
-use async_trait::async_trait;
 use ring::digest::{Context, SHA256};
 use tokio::io::AsyncWriteExt as _;
 
@@ -38,7 +37,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind, Role,
+            RetainedFileKind, Role, int_value,
         },
         expr::{Type, Value},
     },
@@ -49,46 +48,36 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length of the SHA-256 that ends the stream.
 const CHECKSUM_BYTES: usize = 32;
 
-/// The `etcd.snapshot` action.
-#[derive(Debug)]
-pub(crate) struct TakeSnapshot;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "etcd.snapshot",
+        ChangeScope::OwnFiles,
+        OnResume::Rerun,
+        "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
+    )
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .with_args(vec![
+        member_arg(),
+        optional_arg(
+            "of",
+            ArgType::Word(&["member", "scratch"]),
+            "The source of the snapshot: `member` (default) or its `scratch` copy.",
+        ),
+    ])
+    .with_output(snapshot_output_type())
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .leaves_files(RetainedFileKind::Copy)
+    .reports_data_size_in("bytes")
+    .with_role(Role::Snapshot);
+    Action::new(spec, take_snapshot).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for TakeSnapshot {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.snapshot",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
-        )
-        .needs_capabilities(&[PlatformCapability::ReadData])
-        .with_args(vec![
-            member_arg(),
-            optional_arg(
-                "of",
-                ArgType::Word(&["member", "scratch"]),
-                "The source of the snapshot: `member` (default) or its `scratch` copy.",
-            ),
-        ])
-        .with_output(snapshot_output_type())
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .leaves_files(RetainedFileKind::Copy)
-        .reports_data_size_in("bytes")
-        .with_role(Role::Snapshot)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        take_snapshot(on).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
-        let scratch = on.call.text("of") == Some("scratch");
-        let from = if scratch { "<scratch copy>" } else { &member.client };
-        let to = places.snapshot();
-        vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let (Ok(member), Ok(paths)) = (on.member(), on.data_paths()) else { return Vec::new() };
+    let scratch = on.call.text("of") == Some("scratch");
+    let from = if scratch { "<scratch copy>" } else { &member.client };
+    let to = paths.snapshot();
+    vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
 }
 
 /// The output type that describes a snapshot.
@@ -119,18 +108,18 @@ pub(crate) fn snapshot_output_type() -> Type {
 /// Takes the snapshot and verifies it.
 async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let of = call.text("of").unwrap_or("member");
     let scratch = of == "scratch";
     let url = if scratch {
-        scratch::endpoint_starting_if_needed(cluster, &places, member.name.as_str()).await?
+        scratch::endpoint_starting_if_needed(cluster, &paths, member.name.as_str()).await?
     } else {
         member.client.clone()
     };
     // Detect an outdated etcdutl before any member is stopped.
     etcdutl::can_bump_revision(cluster).await?;
     let what = format!("taking a snapshot of {}", member.name);
-    let failed = |trouble| with_access_advice(trouble, cluster, member, scratch).to_failure(&what);
+    let failed = |error| with_access_advice(error, cluster, member, scratch).to_failure(&what);
     // Log in only if this is a disposable copy of the member (`scratch`), which is its own leader. A real member
     // without quorum cannot process a login.
     let mut api = EtcdConnection::connect(&cluster.etcd, &url, scratch, RAFT_CALL_TIMEOUT)
@@ -139,11 +128,11 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let status = api.status().await.map_err(failed)?;
 
     let v2_keys =
-        find_v2_keys(&places, &status).await?.then_some(("has_v2_keys", Value::Bool(true)));
+        find_v2_keys(&paths, &status).await?.then_some(("has_v2_keys", Value::Bool(true)));
 
-    let path = places.snapshot();
+    let path = paths.snapshot();
     let partial = path.with_extension("partial");
-    prepare_partial_file(places.backup_dir(), &partial).await?;
+    prepare_partial_file(paths.backup_dir(), &partial).await?;
     let finished = async {
         let (sha256, bytes) = stream_snapshot_to_file(&mut api, &partial, &what, failed).await?;
         let held = etcdutl::snapshot_status(cluster, &partial).await?;
@@ -160,57 +149,53 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         let Some(revision) = revision else { return files::remove_created_path(&from).map(drop) };
         files::remove_created_path(&to)?;
         files::rename(&from, &to)?;
-        retention::record_and_prune(&places, cluster_id, revision).ok(); // The next snapshot retries a failed cleanup.
+        retention::record_and_prune(&paths, cluster_id, revision).ok(); // The next snapshot retries a failed cleanup.
         Ok(())
     })
     .await?;
     let (sha256, bytes, held, hash_kv, compact_revision) = finished?;
-    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
     let why_not = unusable_data_reason(&status, scratch).map(|why| ("why_not", Value::str(why)));
     let fields = [
         ("path", Value::str(path.to_string_lossy())),
         ("revision", Value::Int(held.revision)),
         ("hash", Value::str(held.hash)),
         ("keys", Value::Int(held.keys)),
-        ("bytes", int(bytes)),
+        ("bytes", int_value(bytes)),
         ("sha256", Value::str(sha256)),
         ("of", Value::str(of)),
         ("member_id", Value::str(status.member_id.to_string())),
         ("cluster_id", Value::str(status.cluster_id.to_string())),
         ("version", Value::str(status.version)),
-        ("index", int(status.applied_index)),
-        ("term", int(status.raft_term)),
+        ("index", int_value(status.applied_index)),
+        ("term", int_value(status.raft_term)),
         ("hash_kv", Value::Int(hash_kv)),
         ("compact_revision", Value::Int(compact_revision)),
     ];
-    Ok(CallSuccess {
-        output: Value::map(fields.into_iter().chain(why_not).chain(v2_keys)),
-        changed: true,
-    })
+    Ok(CallSuccess::new(fields.into_iter().chain(why_not).chain(v2_keys), true))
 }
 
 /// Adds the remedy to an error that denies access.
 fn with_access_advice(
-    mut trouble: EtcdCallError,
+    mut error: EtcdCallError,
     cluster: &Cluster,
     member: &Member,
     scratch: bool,
 ) -> EtcdCallError {
-    if trouble.cause == UnknownReadingCause::Auth {
-        trouble.detail.push_str(&access_denied_advice(cluster, member, scratch));
+    if error.cause == UnknownReadingCause::Auth {
+        error.detail.push_str(&access_denied_advice(cluster, member, scratch));
         if cluster.etcd.auth.is_none() {
-            trouble.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
+            error.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
         }
     }
-    trouble
+    error
 }
 
 /// Whether the member holds v2 keys, which its snapshot lacks.
-async fn find_v2_keys(places: &MemberRunPaths, status: &MemberStatus) -> Result<bool, Failure> {
+async fn find_v2_keys(paths: &MemberRunPaths, status: &MemberStatus) -> Result<bool, Failure> {
     if !["3.4.", "3.5."].iter().any(|minor| status.version.starts_with(minor)) {
         return Ok(false);
     }
-    let (snap, wal) = (places.data_dir.join("member/snap"), places.wal());
+    let (snap, wal) = (paths.data_dir.join("member/snap"), paths.wal());
     run_blocking(move |stop| Ok(has_v2_keys(&snap, &wal, stop))).await
 }
 

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use etcd_client::{GetOptions, KeyValue, SortOrder, SortTarget};
 use futures::future::join_all;
 
@@ -23,9 +22,7 @@ use quorate_domain::{
     etcd::probe::evidence::{ListedMember, MemberStatus},
     inventory::Cluster,
     rules::{
-        action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
-        },
+        action::{ActionSpec, ArgType, Call, CallSuccess, ErrorKind, Failure, Role, string_list},
         expr::{Type, Value},
     },
 };
@@ -45,80 +42,68 @@ struct MemberHashResult {
     lacks: bool,
 }
 
-/// The `etcd.compare` action.
-#[derive(Debug)]
-pub(crate) struct CompareMembers;
-
-#[async_trait]
-impl Action for CompareMembers {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.compare",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
-             cluster and member IDs, and one key read from each member's local store.",
-        )
-        .with_args(vec![
-            optional_arg(
-                "cluster_id",
-                ArgType::Id,
-                "The cluster ID that every member must report.",
-            ),
-            optional_arg(
-                "ids",
-                ArgType::List(Box::new(ArgType::Id)),
-                "The expected member IDs of all voters.",
-            ),
-            optional_arg(
-                "members",
-                ArgType::List(Box::new(ArgType::Member)),
-                "The members to compare. Defaults to all voters.",
-            ),
-            optional_arg(
-                "sentinel_on",
-                ArgType::Member,
-                "The member that must serve a test key from its local store. Defaults to every voter except the \
-                 leader.",
-            ),
-        ])
-        .with_output(Type::record([
-            ("equal", Type::Bool),
-            ("revision", Type::Int),
-            ("hashes", Type::map(Type::Int)),
-            ("cluster_ids", Type::list(ETCD_ID_TYPE)),
-            ("ids", Type::list(ETCD_ID_TYPE)),
-            ("sentinel_read", Type::Bool),
-        ]))
-        .verifies_equal_data()
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .with_role(Role::Compare)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compare_members(on).await
-    }
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.compare",
+        "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
+         cluster and member IDs, and one key read from each member's local store.",
+    )
+    .with_args(vec![
+        optional_arg(
+            "cluster_id",
+            ArgType::Id,
+            "The cluster ID that every member must report.",
+        ),
+        optional_arg(
+            "ids",
+            ArgType::list(ArgType::Id),
+            "The expected member IDs of all voters.",
+        ),
+        optional_arg(
+            "members",
+            ArgType::list(ArgType::Member),
+            "The members to compare. Defaults to all voters.",
+        ),
+        optional_arg(
+            "sentinel_on",
+            ArgType::Member,
+            "The member that must serve a test key from its local store. Defaults to every voter except the \
+             leader.",
+        ),
+    ])
+    .with_output(Type::record([
+        ("equal", Type::Bool),
+        ("revision", Type::Int),
+        ("hashes", Type::map(Type::Int)),
+        ("cluster_ids", Type::list(ETCD_ID_TYPE)),
+        ("ids", Type::list(ETCD_ID_TYPE)),
+        ("sentinel_read", Type::Bool),
+    ]))
+    .verifies_equal_data()
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .with_role(Role::Compare);
+    Action::new(spec, compare_members)
 }
 
 async fn compare_members(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
-    let mut voice = connect_to_leader_or_voter(cluster, call).await?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure("comparing the members");
-    let revision = voice.api.linearizable_read().await.map_err(failed)?;
-    let index = voice.api.status().await.map_err(failed)?.raft_index;
-    let listed = voice.api.members().await.map_err(failed)?;
-    voice.names.match_by_address(&listed).await;
+    let mut endpoint = connect_to_leader_or_voter(cluster, call).await?;
+    let failed = |error: EtcdCallError| error.to_failure("comparing the members");
+    let revision = endpoint.api.linearizable_read().await.map_err(failed)?;
+    let index = endpoint.api.status().await.map_err(failed)?.raft_index;
+    let listed = endpoint.api.members().await.map_err(failed)?;
+    endpoint.names.match_by_address(&listed).await;
     let voters: Vec<(MemberName, ListedMember)> = listed
         .into_iter()
-        .filter(|one| !one.learner)
-        .map(|one| (voice.names.name_or_peer_url(&one), one))
+        .filter(|voter| !voter.learner)
+        .map(|voter| (endpoint.names.name_or_peer_url(&voter), voter))
         .collect();
     let wanted = requested_members(call);
     let compared = voters
         .iter()
         .filter(|(name, _)| wanted.as_ref().is_none_or(|names| names.contains(name.as_str())));
     let answers = join_all(
-        compared.map(|(name, one)| read_member_hash(cluster, name, one, (revision, index))),
+        compared.map(|(name, voter)| read_member_hash(cluster, name, voter, (revision, index))),
     )
     .await;
     let all = answers.into_iter().collect::<Result<Vec<MemberHashResult>, Failure>>()?;
@@ -140,8 +125,15 @@ async fn compare_members(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
         ));
     }
     let sentinel_read = has_all
-        && members_serve_same_key(cluster, call, &mut voice.api, &voice.status, &all, revision)
-            .await?;
+        && members_serve_same_key(
+            cluster,
+            call,
+            &mut endpoint.api,
+            &endpoint.status,
+            &all,
+            revision,
+        )
+        .await?;
     Ok(CallSuccess {
         output: comparison_output(call, &voters, &all, revision, sentinel_read),
         changed: false,
@@ -160,7 +152,7 @@ async fn read_member_hash(
     (revision, index): (i64, u64),
 ) -> Result<MemberHashResult, Failure> {
     let url = member_client_url(cluster, name, listed)?;
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&format!("comparing {name}"));
+    let failed = |error: EtcdCallError| error.to_failure(&format!("comparing {name}"));
     let mut api = EtcdConnection::connect(&cluster.etcd, &url, true, RAFT_CALL_TIMEOUT)
         .await
         .map_err(failed)?;
@@ -207,9 +199,7 @@ fn comparison_output(
         && all.iter().all(|hashed| ids.contains(&hashed.status.member_id) && !hashed.lacks)
         && expected_cluster.is_none_or(|id| id.is_some_and(|id| cluster_ids.contains(&id)))
         && expected_ids.is_none_or(|list| list.is_some_and(|list| list == ids));
-    let shown = |ids: BTreeSet<EtcdId>| {
-        Value::list(ids.iter().map(|id| Value::str(id.to_string())).collect())
-    };
+    let shown = |ids: BTreeSet<EtcdId>| string_list(ids);
     Value::map([
         ("equal", Value::Bool(equal)),
         ("revision", Value::Int(revision)),
@@ -275,12 +265,12 @@ async fn members_serve_same_key(
 }
 
 /// Makes the error retryable (`Moved`) if the member has not reached the revision or has compacted it.
-fn retryable_if_revision_moved(mut trouble: EtcdCallError) -> Failure {
+fn retryable_if_revision_moved(mut error: EtcdCallError) -> Failure {
     let moves = ["future revision", "has been compacted"];
-    if moves.iter().any(|text| trouble.detail.contains(text)) {
-        trouble.kind = ErrorKind::Moved;
+    if moves.iter().any(|text| error.detail.contains(text)) {
+        error.kind = ErrorKind::Moved;
     }
-    trouble.to_failure("reading a key to compare")
+    error.to_failure("reading a key to compare")
 }
 
 fn is_same_key_value(a: Option<&KeyValue>, b: Option<&KeyValue>) -> bool {

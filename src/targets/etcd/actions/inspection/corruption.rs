@@ -3,7 +3,6 @@
 //! `etcd.compare` hashes every member at the leader's revision. Here the leader may be the corrupt member, so each
 //! voter is hashed at its own latest revision. A `CORRUPT` alarm blocks writes and compactions, which keeps it stable.
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
@@ -23,47 +22,37 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
-        expr::{Type, Value},
+        action::{ActionSpec, CallSuccess, ErrorKind, Failure, Role},
+        expr::Type,
     },
 };
 
-/// The `etcd.find_corrupt` action.
-#[derive(Debug)]
-pub(crate) struct FindCorruptMember;
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.find_corrupt",
+        "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
+         if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
+         higher revision. `hashes` describes the readings.",
+    )
+    .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
+    .with_timeout(DATA_DIR_TIMEOUT)
+    .with_role(Role::FindCorrupt);
+    Action::new(spec, find_corrupt_member)
+        .with_commands(|_| vec!["etcdctl endpoint hashkv --cluster --write-out json".into()])
+}
 
-#[async_trait]
-impl Action for FindCorruptMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.find_corrupt",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
-             if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
-             higher revision. `hashes` describes the readings.",
-        )
-        .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-        .with_role(Role::FindCorrupt)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let first = hash_voters(on).await?;
-        judge_hashes(&first, &hash_voters(on).await?)
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        vec!["etcdctl endpoint hashkv --cluster --write-out json".into()]
-    }
+async fn find_corrupt_member(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let first = hash_voters(on).await?;
+    judge_hashes(&first, &hash_voters(on).await?)
 }
 
 /// Hashes every voter. Learners refuse the request, and do not count.
 async fn hash_voters(on: ActionContext<'_>) -> Result<VoterHashes, Failure> {
-    let mut voice = connect_to_leader_or_voter(on.cluster, on.call).await?;
-    let listed = voice.members().await?;
-    let voters = listed.iter().filter(|one| !one.learner);
-    let hashes = voters.map(|one| hash_voter(on.cluster, voice.names.name_or_peer_url(one), one));
+    let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
+    let listed = endpoint.members().await?;
+    let voters = listed.iter().filter(|voter| !voter.learner);
+    let hashes =
+        voters.map(|voter| hash_voter(on.cluster, endpoint.names.name_or_peer_url(voter), voter));
     join_all(hashes).await.into_iter().collect()
 }
 
@@ -74,7 +63,7 @@ async fn hash_voter(
 ) -> Result<(MemberName, StoreHash), Failure> {
     let url = member_client_url(cluster, &name, listed)?;
     let what = format!("hashing {name}");
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     let api = EtcdConnection::connect(&cluster.etcd, &url, true, RAFT_CALL_TIMEOUT).await;
     let mut api = api.map_err(failed)?;
     // The read waits until this member has applied every committed entry, so lag cannot look like a lost write.

@@ -2,15 +2,12 @@
 //!
 //! It queries every member's host and changes nothing, so it is always safe to run.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
+    clock::now,
     dispatch::{
         action::{Action, ActionContext},
         deadline::run_detached,
@@ -23,7 +20,7 @@ use quorate_domain::{
     etcd::health::diagnosis::{TimedHostReport, diagnose},
     inventory::{Cluster, Member},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, Failure},
         expr::{Type, Value},
     },
 };
@@ -37,41 +34,28 @@ const HOST_CONNECT_ALLOWANCE: Duration = Duration::from_secs(5);
 const NO_HOSTS_PAGE: &str = "quorate has no access to the members' hosts, so it cannot test the connections between them. \
     Read the members' logs, and check their peer certificates, peer ports, DNS names, disks and clocks.";
 
-/// The `etcd.diagnose` action.
-#[derive(Debug)]
-pub(crate) struct DiagnoseEtcd;
-
-#[async_trait]
-impl Action for DiagnoseEtcd {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.diagnose",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
-             names, and its own disk. The hosts' clocks are also compared.",
-        )
-        .with_timeout((HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE) * 2)
-        .with_output(Type::record([("causes", Type::list(Type::Str)), ("page", Type::Str)]))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        if on.cluster.etcd.discovery.is_some() {
-            let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
-            return Ok(CallSuccess { output: Value::map(output), changed: false });
-        }
-        let asked =
-            on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
-        let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
-        let found = diagnose(on.cluster, &heard, now());
-        let causes = found.causes.into_iter().map(Value::str).collect();
-        let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
-        Ok(CallSuccess { output: Value::map(output), changed: false })
-    }
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.diagnose",
+        "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
+         names, and its own disk. The hosts' clocks are also compared.",
+    )
+    .with_timeout((HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE) * 2)
+    .with_output(Type::record([("causes", Type::list(Type::Str)), ("page", Type::Str)]));
+    Action::new(spec, diagnose_etcd)
 }
 
-fn now() -> Time {
-    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    if on.cluster.etcd.discovery.is_some() {
+        let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
+        return Ok(CallSuccess::new(output, false));
+    }
+    let asked = on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
+    let reports: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
+    let found = diagnose(on.cluster, &reports, now());
+    let causes = found.causes.into_iter().map(Value::str).collect();
+    let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
+    Ok(CallSuccess::new(output, false))
 }
 
 async fn run_host_checks(
@@ -79,12 +63,12 @@ async fn run_host_checks(
     member: &Member,
 ) -> (MemberName, Result<TimedHostReport, String>) {
     let began = now();
-    let question = MemberDiagnosticsRequest(member.name.clone());
+    let request = MemberDiagnosticsRequest(member.name.clone());
     let asked = tokio::time::timeout(
         HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE,
-        request_on_host(cluster, &member.host, question, HOST_CHECKS_TIMEOUT),
+        request_on_host(cluster, &member.host, request, HOST_CHECKS_TIMEOUT),
     );
-    let heard = match asked.await {
+    let report = match asked.await {
         Ok(Ok(MemberDiagnosticsReport { now: theirs, seen })) => Ok(TimedHostReport {
             ahead_ms: min_clock_offset_ms(began, theirs, now()),
             report: seen,
@@ -92,7 +76,7 @@ async fn run_host_checks(
         Ok(Err(failure)) => Err(failure.message),
         Err(_) => Err(format!("{} does not respond", member.host)),
     };
-    (member.name.clone(), heard)
+    (member.name.clone(), report)
 }
 
 /// The smallest clock offset, in milliseconds, that explains a remote time read between `began` and `ended`. Positive

@@ -1,6 +1,5 @@
 //! `etcd.compare_hashes`, which finds the voters that a backup must not come from.
 
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
@@ -26,48 +25,34 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        action::{ActionSpec, ArgType, CallSuccess, Failure, Role},
         expr::{Type, Value},
     },
 };
 
-/// The `etcd.compare_hashes` action.
-#[derive(Debug)]
-pub(crate) struct CompareHashes;
-
-#[async_trait]
-impl Action for CompareHashes {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.compare_hashes",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
-             agrees, `excluded` lists the other voters, and those with different data raise the warning \
-             `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
-        )
-        .with_args(vec![optional_arg(
-            "ignore",
-            ArgType::List(Box::new(ArgType::Member)),
-            "Voters that are neither hashed nor counted, because their data is known to be wrong.",
-        )])
-        .with_output(Type::record([
-            ("compared", Type::Bool),
-            ("excluded", Type::list(Type::Str)),
-            ("divergent_ids", Type::list(ETCD_ID_TYPE)),
-            ("warning", Type::Str),
-        ]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-.with_role(Role::FindDivergent)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        compare_hashes(on).await
-    }
-
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.compare_hashes",
+        "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
+         agrees, `excluded` lists the other voters, and those with different data raise the warning \
+         `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
+    )
+    .with_args(vec![optional_arg(
+        "ignore",
+        ArgType::list(ArgType::Member),
+        "Voters that are neither hashed nor counted, because their data is known to be wrong.",
+    )])
+    .with_output(Type::record([
+        ("compared", Type::Bool),
+        ("excluded", Type::list(Type::Str)),
+        ("divergent_ids", Type::list(ETCD_ID_TYPE)),
+        ("warning", Type::Str),
+    ]))
+    .with_timeout(DATA_DIR_TIMEOUT)
+.with_role(Role::FindDivergent);
+    Action::new(spec, compare_hashes).with_commands(|_| {
         vec!["etcdctl endpoint hashkv --cluster --rev <revision> --write-out json".into()]
-    }
+    })
 }
 
 async fn compare_hashes(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
@@ -75,7 +60,8 @@ async fn compare_hashes(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         Ok(found) => found,
         Err(failure) => return Ok(uncompared(&failure.message)),
     };
-    let voters: ComparedVoters = listed.iter().map(|(name, one)| (name.clone(), one.id)).collect();
+    let voters: ComparedVoters =
+        listed.iter().map(|(name, voter)| (name.clone(), voter.id)).collect();
     let first = hash_voters(on.cluster, cluster_id, &listed).await;
     if first.len() == voters.len() && is_unanimous(&first) {
         return judge_rounds(&voters, &first, &first);
@@ -89,10 +75,11 @@ async fn list_voters(
 ) -> Result<(EtcdId, Vec<(MemberName, ListedMember)>), Failure> {
     let mut endpoint = connect_to_leader_or_voter(on.cluster, on.call).await?;
     let ignored = on.call.args.get("ignore").and_then(Value::as_list).unwrap_or_default();
-    let voters = endpoint.members().await?.into_iter().filter(|one| !one.learner);
-    let named = voters.map(|one| (endpoint.names.name_or_peer_url(&one), one));
-    let counted =
-        named.filter(|(name, _)| ignored.iter().all(|one| one.as_str() != Some(name.as_str())));
+    let voters = endpoint.members().await?.into_iter().filter(|voter| !voter.learner);
+    let named = voters.map(|voter| (endpoint.names.name_or_peer_url(&voter), voter));
+    let counted = named.filter(|(name, _)| {
+        ignored.iter().all(|ignored_name| ignored_name.as_str() != Some(name.as_str()))
+    });
     Ok((endpoint.status.cluster_id, counted.collect()))
 }
 
@@ -110,7 +97,7 @@ async fn hash_voters(
     voters: &[(MemberName, ListedMember)],
 ) -> VoterHashes {
     let first: Vec<_> =
-        voters.iter().map(|(name, one)| catch_up(cluster, cluster_id, name, one)).collect();
+        voters.iter().map(|(name, voter)| catch_up(cluster, cluster_id, name, voter)).collect();
     // All first reads have ended before a second one begins.
     let second: Vec<_> = join_all(first).await.into_iter().flatten().map(read_again).collect();
     let read: Vec<_> = join_all(second).await.into_iter().flatten().collect();

@@ -2,7 +2,6 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use async_trait::async_trait;
 use etcd_client::GetOptions;
 
 use crate::{
@@ -13,7 +12,7 @@ use crate::{
 use quorate_domain::{
     base::text,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, Failure, int_value},
         expr::{Type, Value},
     },
 };
@@ -42,34 +41,22 @@ const PREFIX_BYTES_MAX: usize = 80;
 /// The number of prefixes in the output.
 const PREFIXES_SHOWN: usize = 5;
 
-/// The `etcd.key_usage` action.
-#[derive(Debug)]
-pub(crate) struct ReadKeyUsage;
-
-#[async_trait]
-impl Action for ReadKeyUsage {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "etcd.key_usage",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
-             and `largest` names the five largest prefixes. No value is kept.",
-        )
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
-        .with_timeout(DATA_DIR_TIMEOUT)
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        read_key_usage(on).await
-    }
+pub(crate) fn action() -> Action {
+    let spec = ActionSpec::read_only(
+        "etcd.key_usage",
+        "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
+         and `largest` names the five largest prefixes. No value is kept.",
+    )
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
+    .with_timeout(DATA_DIR_TIMEOUT);
+    Action::new(spec, read_key_usage)
 }
 
 async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let member = on.member()?;
     let what = format!("reading the keys of {}", member.name);
-    let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+    let failed = |error: EtcdCallError| error.to_failure(&what);
     let api = EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT);
     let mut api = api.await.map_err(failed)?;
     let mut client = api.client().kv_client().max_decoding_message_size(PAGE_BYTES_MAX);
@@ -82,7 +69,7 @@ async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         };
         let request = client.get(range.from.clone(), Some(options));
         let page = match call_with_timeout(RAFT_CALL_TIMEOUT, request).await {
-            Err(trouble) if limit > 1 && trouble.detail.contains("message length too large") => {
+            Err(error) if limit > 1 && error.detail.contains("message length too large") => {
                 limit = 1;
                 continue;
             }
@@ -101,9 +88,9 @@ async fn read_key_usage(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             break;
         }
     }
-    let bytes = Value::Int(i64::try_from(usage.stored_bytes()).unwrap_or(i64::MAX));
-    let output = Value::map([("bytes", bytes), ("largest", Value::str(usage.describe_largest()))]);
-    Ok(CallSuccess { output, changed: false })
+    let bytes = int_value(usage.stored_bytes());
+    let fields = [("bytes", bytes), ("largest", Value::str(usage.describe_largest()))];
+    Ok(CallSuccess::new(fields, false))
 }
 
 /// The keys that the next request covers: those from `from` that share its first `depth` bytes.
@@ -130,7 +117,7 @@ impl ScanRange {
     /// Continues after a page with the keys `first` to `last`, in a narrower range if this one `is_large`.
     fn continue_after(&mut self, first: &[u8], last: &[u8], is_large: bool) {
         if is_large {
-            let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+            let shared = first.iter().zip(last).take_while(|(left, right)| left == right).count();
             self.depth = shared.max(self.depth + 1).min(last.len());
         }
         self.from = [last, &[0]].concat();

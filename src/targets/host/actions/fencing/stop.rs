@@ -6,11 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg},
     host::{
+        actions::manual_commands,
         connections::close,
         process::{self, stop_marker},
         service::{
@@ -39,52 +38,39 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The values of the `ended_by` output.
 pub(in crate::host::actions) const ENDED_BY_VALUES: &[&str] = &["term", "crash", "was_gone"];
 
-/// `host.service.stop`.
-#[derive(Debug)]
-pub(in crate::host::actions) struct StopMember;
+pub(in crate::host::actions) fn action() -> Action {
+    let spec = ActionSpec::new(
+        "host.service.stop",
+        ChangeScope::Service,
+        OnResume::Probe,
+        "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
+         that its process has exited.",
+    )
+    .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .with_args(vec![member_arg()])
+    .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
+    .undone_by("host.service.start")
+    .quiesces_member()
+    .fences_member()
+    // A second stop request is harmless.
+    .safe_to_repeat()
+    .with_timeout(Duration::from_secs(90))
+    .with_role(Role::Stop);
+    Action::new(spec, stop)
+        .with_before_state(read_before_state)
+        .with_probe(probe_effect)
+        .with_commands(|on| manual_commands(on, ServiceOperation::Stop))
+}
 
-#[async_trait]
-impl Action for StopMember {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "host.service.stop",
-            ChangeScope::Service,
-            OnResume::Probe,
-            "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
-             that its process has exited.",
-        )
-        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-        .with_args(vec![member_arg()])
-        .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
-        .undone_by("host.service.start")
-        .quiesces_member()
-        .fences_member()
-        // A second stop request is harmless.
-        .safe_to_repeat()
-        .with_timeout(Duration::from_secs(90))
-        .with_role(Role::Stop)
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    Ok(Value::map(state_journal_fields(&confirmed_state(on.member()?, STATUS_TIMEOUT).await?)))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        Ok(Value::map(state_journal_fields(&confirmed_state(on.member()?, STATUS_TIMEOUT).await?)))
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        stop(on).await
-    }
-
-    async fn probe_effect(
-        &self,
-        on: ActionContext<'_>,
-        before: &Value,
-    ) -> Result<InterruptedCallStatus, Failure> {
-        probe_earlier_stop(on, before, EXIT_TIMEOUT).await
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let Ok(member) = on.member() else { return Vec::new() };
-        service::manual_command(member, ServiceOperation::Stop).into_iter().collect()
-    }
+async fn probe_effect(
+    on: ActionContext<'_>,
+    before: &Value,
+) -> Result<InterruptedCallStatus, Failure> {
+    probe_earlier_stop(on, before, EXIT_TIMEOUT).await
 }
 
 /// Checks whether an interrupted stop took effect. A process that is still running counts as not stopped only if it was
@@ -93,11 +79,11 @@ impl Action for StopMember {
 pub(in crate::host::actions) async fn probe_earlier_stop(
     on: ActionContext<'_>,
     before: &Value,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<InterruptedCallStatus, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let pid = before.get("pid").and_then(Value::as_int).and_then(|pid| u32::try_from(pid).ok());
-    let ends = probe_result_if_running(member, &places, patience);
+    let ends = probe_result_if_running(member, &paths, max_wait);
     let there = match confirmed_state(member, STATUS_TIMEOUT).await? {
         ConfirmedServiceState::Down => None,
         ConfirmedServiceState::Changes => ends.await?,
@@ -120,10 +106,10 @@ pub(in crate::host::actions) async fn probe_earlier_stop(
 /// the status to report for that stop.
 async fn probe_result_if_running(
     member: &Member,
-    places: &MemberRunPaths,
-    patience: Duration,
+    paths: &MemberRunPaths,
+    max_wait: Duration,
 ) -> Result<Option<InterruptedCallStatus>, Failure> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     loop {
         let process = match confirmed_state(member, STATUS_TIMEOUT).await? {
             ConfirmedServiceState::Down => return Ok(None),
@@ -132,7 +118,7 @@ async fn probe_result_if_running(
         };
         let name = &member.name;
         if let Some(process) = &process
-            && !stop_marker::was_asked_to_stop(places, process.pid).await?
+            && !stop_marker::was_asked_to_stop(paths, process.pid).await?
         {
             return Ok(Some(InterruptedCallStatus::not_done(format!(
                 "{name} runs as process {}",
@@ -158,12 +144,12 @@ async fn probe_result_if_running(
 
 fn stop_output(pid: Option<u32>, ended_by: &'static str) -> CallSuccess {
     let pid = pid.map(|pid| ("pid", Value::Int(pid.into())));
-    let output = Value::map([("ended_by", Value::str(ended_by))].into_iter().chain(pid));
-    CallSuccess { output, changed: ended_by != "was_gone" }
+    let fields = [("ended_by", Value::str(ended_by))].into_iter().chain(pid);
+    CallSuccess::new(fields, ended_by != "was_gone")
 }
 
 async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (member, places) = (on.member()?, on.data_paths()?);
+    let (member, paths) = (on.member()?, on.data_paths()?);
     let process = match confirmed_state(member, STATUS_TIMEOUT).await? {
         ConfirmedServiceState::Down => {
             ensure_database_unused(member).await?;
@@ -181,14 +167,14 @@ async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     }
     // A process that was already asked to stop may have released its database lock. The check that it is the member's
     // process relies on that lock, so skip it.
-    if !stop_marker::was_asked_to_stop(&places, process.pid).await? {
+    if !stop_marker::was_asked_to_stop(&paths, process.pid).await? {
         service::ensure_member_process(member, &process).await?;
     }
     let has_crashed = service::has_just_crashed(member, &process).await;
     let done = close::close_connections_during(
         member,
         process.pid,
-        stop_and_await_exit(member, &places, &process),
+        stop_and_await_exit(member, &paths, &process),
     )
     .await?;
     Ok(if has_crashed { stop_output(Some(process.pid), "crash") } else { done })
@@ -214,12 +200,11 @@ async fn stop_starting_member(member: &Member) -> Result<CallSuccess, Failure> {
 /// Requests the stop and waits for the process to exit.
 async fn stop_and_await_exit(
     member: &Member,
-    places: &MemberRunPaths,
+    paths: &MemberRunPaths,
     process: &Process,
 ) -> Result<CallSuccess, Failure> {
-    let was_told = stop_marker::was_asked_to_stop(places, process.pid).await?;
-    stop_marker::record(places, service::pids_signalled_by_stop(member, process.pid).await?)
-        .await?;
+    let was_told = stop_marker::was_asked_to_stop(paths, process.pid).await?;
+    stop_marker::record(paths, service::pids_signalled_by_stop(member, process.pid).await?).await?;
     let ran = service::stop(member).await;
     if let Err(failure) = &ran
         && failure.kind != ErrorKind::Timeout
@@ -227,14 +212,14 @@ async fn stop_and_await_exit(
         // The stop command never ran, so remove the record that the process was told to stop, unless an earlier stop
         // wrote it.
         if !was_told {
-            stop_marker::remove_marker(places).await?;
+            stop_marker::remove_marker(paths).await?;
         }
         return Err(failure.clone());
     }
     let deadline = Instant::now() + EXIT_TIMEOUT;
     loop {
-        let said = query_service_manager(member, STATUS_TIMEOUT).await?;
-        match &said {
+        let state = query_service_manager(member, STATUS_TIMEOUT).await?;
+        match &state {
             ReportedServiceState::Nothing => break,
             // The process was visible before the stop, so it has exited even if its pid is still reported.
             ReportedServiceState::Unseen(pid) if *pid == process.pid => break,
@@ -248,7 +233,7 @@ async fn stop_and_await_exit(
                 let message = format!("{}{by}", failure.message);
                 return Err(Failure { message, ..failure.clone() });
             }
-            if let ReportedServiceState::Unseen(pid) = said {
+            if let ReportedServiceState::Unseen(pid) = state {
                 return Err(invisible_process_failure(member, "after the stop", pid));
             }
             let message = format!(

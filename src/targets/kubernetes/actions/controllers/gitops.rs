@@ -4,7 +4,6 @@
 //! found, the run is refused. Argo CD before version 3 uses a label that Helm charts also set, so the label is trusted
 //! only if an application of that name lists the workload.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::marks::{SUSPEND_MARKER, remove_pause_markers, set_pause_markers};
@@ -74,27 +73,12 @@ const DEPLOYERS: [GitOpsDeployerKind; 3] = [
 
 const PAUSE_VERBS: &[&str] = &["get", "list", "patch"];
 const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "apps", resource: "deployments", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "apps", resource: "statefulsets", name: None, verbs: &["get"] },
-    RequiredRbacRule {
-        group: "argoproj.io",
-        resource: "applications",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
-    RequiredRbacRule {
-        group: "helm.toolkit.fluxcd.io",
-        resource: "helmreleases",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
-    RequiredRbacRule {
-        group: "kustomize.toolkit.fluxcd.io",
-        resource: "kustomizations",
-        name: None,
-        verbs: PAUSE_VERBS,
-    },
+    RequiredRbacRule::new("apps", "daemonsets", &["get"]),
+    RequiredRbacRule::new("apps", "deployments", &["get"]),
+    RequiredRbacRule::new("apps", "statefulsets", &["get"]),
+    RequiredRbacRule::new("argoproj.io", "applications", PAUSE_VERBS),
+    RequiredRbacRule::new("helm.toolkit.fluxcd.io", "helmreleases", PAUSE_VERBS),
+    RequiredRbacRule::new("kustomize.toolkit.fluxcd.io", "kustomizations", PAUSE_VERBS),
 ];
 
 fn argo_application_of(workload: &Json) -> Option<NamespacedName<'_>> {
@@ -111,9 +95,9 @@ fn parse_argo_instance(text: &str) -> NamespacedName<'_> {
 
 /// Whether an Argo CD application lists the workload among its resources.
 fn application_lists_workload(application: &Json, workload: &Json) -> bool {
-    application["status"]["resources"].as_array().into_iter().flatten().any(|one| {
-        one["kind"] == workload["kind"]
-            && ["namespace", "name"].iter().all(|key| one[key] == workload["metadata"][key])
+    application["status"]["resources"].as_array().into_iter().flatten().any(|resource| {
+        resource["kind"] == workload["kind"]
+            && ["namespace", "name"].iter().all(|key| resource[key] == workload["metadata"][key])
     })
 }
 
@@ -163,8 +147,12 @@ impl GitOpsDeployerKind {
         let mut found = self
             .list(on, &format!("?fieldSelector=metadata.name%3D{}", validate_object_name(own)?))
             .await?;
-        found.retain(|one| namespace.is_none_or(|it| one.object["metadata"]["namespace"] == it));
-        found.retain(|one| named.is_some() || application_lists_workload(&one.object, workload));
+        found.retain(|candidate| {
+            namespace.is_none_or(|it| candidate.object["metadata"]["namespace"] == it)
+        });
+        found.retain(|candidate| {
+            named.is_some() || application_lists_workload(&candidate.object, workload)
+        });
         let refused = |why: &str| {
             let message = format!(
                 "{} deploys the workload through {}/{own}, {why}",
@@ -187,10 +175,10 @@ impl GitOpsDeployerKind {
         let status = &deployer["status"];
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         if status["operationState"]["phase"] == "Running"
-            || conditions.any(|one| {
-                one["type"] == "Reconciling"
-                    && one["status"] == "True"
-                    && one["reason"] != "ProgressingWithRetry"
+            || conditions.any(|condition| {
+                condition["type"] == "Reconciling"
+                    && condition["status"] == "True"
+                    && condition["reason"] != "ProgressingWithRetry"
             })
         {
             return refused("and is currently reconciling it");
@@ -199,76 +187,51 @@ impl GitOpsDeployerKind {
     }
 }
 
-/// The `kubernetes.pause_gitops` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseGitOps;
-
-#[async_trait]
-impl Action for PauseGitOps {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.pause_gitops",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
-             reconciling or cannot be found.",
-        )
-        .with_args(workload::workload_args())
-        .with_output(Type::record([("paused", Type::list(Type::Str))]))
-        .undone_by("kubernetes.resume_gitops")
-        .needs_permissions(REQUIRED_PERMISSIONS)
-    }
-
-    fn is_retried_during_api_outage(&self) -> bool {
-        true
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let (_, workload) = get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
-        let mut paused = Vec::new();
-        for deployer in &DEPLOYERS {
-            paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
-        }
-        let changed = !paused.is_empty();
-        Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        vec![format!(
-            "pause Argo CD or Flux [if they deploy {:?}]",
-            workload::kind_and_name(on.call)
-        )]
-    }
+pub(in crate::kubernetes::actions) fn pause_gitops_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.pause_gitops",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
+         reconciling or cannot be found.",
+    )
+    .with_args(workload::workload_args())
+    .with_output(Type::record([("paused", Type::list(Type::Str))]))
+    .undone_by("kubernetes.resume_gitops")
+    .needs_permissions(REQUIRED_PERMISSIONS);
+    Action::new(spec, pause_gitops).retried_during_api_outage().with_commands(pause_gitops_commands)
 }
 
-/// The `kubernetes.resume_gitops` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeGitOps;
-
-#[async_trait]
-impl Action for ResumeGitOps {
-    fn spec(&self) -> ActionSpec {
-        ActionSpec::new(
-            "kubernetes.resume_gitops",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
-             Pauses set by others are kept.",
-        )
-        .needs_permissions(&REQUIRED_PERMISSIONS[3..])
+async fn pause_gitops(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (_, workload) = get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
+    let mut paused = Vec::new();
+    for deployer in &DEPLOYERS {
+        paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
     }
+    let changed = !paused.is_empty();
+    Ok(CallSuccess::new([("paused", Value::list(paused))], changed))
+}
 
-    fn is_retried_during_api_outage(&self) -> bool {
-        true
-    }
+fn pause_gitops_commands(on: ActionContext<'_>) -> Vec<String> {
+    vec![format!("pause Argo CD or Flux [if they deploy {:?}]", workload::kind_and_name(on.call))]
+}
 
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        resume(on, on.call.run).await.map(done_without_output)
-    }
+pub(in crate::kubernetes::actions) fn resume_gitops_action() -> Action {
+    let spec = ActionSpec::new(
+        "kubernetes.resume_gitops",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
+         Pauses set by others are kept.",
+    )
+    .needs_permissions(&REQUIRED_PERMISSIONS[3..]);
+    Action::new(spec, resume_gitops)
+        .retried_during_api_outage()
+        .with_commands(|_| vec!["resume Argo CD and Flux [if this run paused them]".to_owned()])
+}
 
-    fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {
-        vec!["resume Argo CD and Flux [if this run paused them]".to_owned()]
-    }
+async fn resume_gitops(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    resume(on, on.call.run).await.map(done_without_output)
 }
 
 /// Reverts a run's pauses, continuing past failures. Returns whether there were any.
@@ -280,12 +243,12 @@ pub(in crate::kubernetes) async fn resume(
     for deployer in &DEPLOYERS {
         match deployer.list(on, "").await {
             Ok(found) => {
-                for one in found {
-                    all.push(remove_pause_markers(&one, &run).await);
+                for paused in found {
+                    all.push(remove_pause_markers(&paused, &run).await);
                 }
             }
             Err(failure) => all.push(Err(failure)),
         }
     }
-    all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+    all.into_iter().try_fold(false, |changed, result| Ok(changed | result?))
 }

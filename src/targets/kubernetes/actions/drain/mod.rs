@@ -17,7 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde_json::json;
@@ -42,7 +41,7 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-            OnResume, RequiredRbacRule,
+            OnResume, RequiredRbacRule, string_list,
         },
         expr::{Type, Value},
     },
@@ -60,90 +59,84 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(8);
 const LISTED_PODS_MAX: usize = 5;
 
 pub(super) const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
-    RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] },
-    RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-    RequiredRbacRule { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
-    RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
+    RequiredRbacRule::new("", "nodes", &["get"]),
+    RequiredRbacRule::new("", "pods", &["list"]),
+    RequiredRbacRule::new("", "pods/eviction", &["create"]),
+    RequiredRbacRule::new("apps", "daemonsets", &["get"]),
 ];
 
 /// The `allow` argument.
 pub(super) fn allow_arg() -> ArgSpec {
     let help = "Kinds of pods that may be evicted although something is lost: `unmanaged` (no controller recreates them) and `emptydir` (their local data is deleted).";
-    optional_arg("allow", ArgType::List(Box::new(ArgType::Word(ALLOW_VALUES))), help)
+    optional_arg("allow", ArgType::list(ArgType::Word(ALLOW_VALUES)), help)
 }
 
-/// The `kubernetes.drain` action.
-#[derive(Debug)]
-pub(super) struct DrainNode;
+pub(super) fn action() -> Action {
+    let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
+    let approved = optional_arg("approved", ArgType::list(ArgType::Text), approved);
+    let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
+        `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
+    let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
+    let spec = ActionSpec::new(
+        "kubernetes.drain",
+        ChangeScope::Nodes,
+        OnResume::Rerun,
+        "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
+         static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
+         kubelet is not working.",
+    )
+    .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
+    .disrupts_node()
+    .with_output(Type::record([
+        ("uid", Type::Str),
+        ("evicted", Type::Int),
+        ("stuck", Type::list(Type::Str)),
+    ]))
+    .needs_permissions(REQUIRED_PERMISSIONS)
+    .with_timeout(Duration::from_mins(10))
+    .writes_survive_rollback();
+    Action::new(spec, drain_node).with_before_state(read_before_state).with_commands(commands)
+}
 
-#[async_trait]
-impl Action for DrainNode {
-    fn spec(&self) -> ActionSpec {
-        let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
-        let approved = optional_arg("approved", ArgType::List(Box::new(ArgType::Text)), approved);
-        let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
-            `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
-        let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
-        ActionSpec::new(
-            "kubernetes.drain",
-            ChangeScope::Nodes,
-            OnResume::Rerun,
-            "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
-             static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
-             kubelet is not working.",
-        )
-        .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
-        .disrupts_node()
-        .with_output(Type::record([
-            ("uid", Type::Str),
-            ("evicted", Type::Int),
-            ("stuck", Type::list(Type::Str)),
-        ]))
-        .needs_permissions(REQUIRED_PERMISSIONS)
-        .with_timeout(Duration::from_mins(10))
-        .writes_survive_rollback()
-    }
+async fn read_before_state(on: ActionContext<'_>) -> Result<Value, Failure> {
+    let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
+    let began = Value::Int(Timestamp::now().as_millisecond());
+    Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
+}
 
-    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
-        let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
-        let began = Value::Int(Timestamp::now().as_millisecond());
-        Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
-    }
+async fn drain_node(on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+    let spent = time_already_spent(before);
+    let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
+    let drained = DrainProgress::select_pods(&subject, on.call).await;
+    let mut drained = drained.map_err(Failure::before_any_change)?;
+    drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
+    let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
+    let stuck = stuck.map_err(|failure| match drained.evicted {
+        0 if drained.is_in_doubt => failure,
+        0 => failure.before_any_change(),
+        some => partial_work_failure(
+            &format!("the drain evicted {}", text::count(some, "pod")),
+            failure,
+        ),
+    })?;
+    let count = i64::try_from(all).unwrap_or(i64::MAX);
+    let fields = [
+        ("uid", Value::str(subject.uid())),
+        ("evicted", Value::Int(count)),
+        ("stuck", string_list(stuck)),
+    ];
+    Ok(CallSuccess::new(fields, all > 0))
+}
 
-    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
-        let spent = time_already_spent(before);
-        let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
-        let drained = DrainProgress::select_pods(&subject, on.call).await;
-        let mut drained = drained.map_err(Failure::before_any_change)?;
-        drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
-        let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
-        let stuck = stuck.map_err(|failure| match drained.evicted {
-            0 if drained.is_in_doubt => failure,
-            0 => failure.before_any_change(),
-            some => partial_work_failure(
-                &format!("the drain evicted {}", text::count(some, "pod")),
-                failure,
-            ),
-        })?;
-        let count = i64::try_from(all).unwrap_or(i64::MAX);
-        let output = Value::map([
-            ("uid", Value::str(subject.uid())),
-            ("evicted", Value::Int(count)),
-            ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
-        ]);
-        Ok(CallSuccess { output, changed: all > 0 })
-    }
-
-    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let allowed = string_list_arg(on.call, "allow");
-        let has_approved = !string_list_arg(on.call, "approved").is_empty();
-        let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
-        let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
-        let node = arg_or_placeholder(on.call, "node", "<node>");
-        let words = ["drain", node, "--ignore-daemonsets"];
-        let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
-        vec![format_kubectl_command(&words)]
-    }
+fn commands(on: ActionContext<'_>) -> Vec<String> {
+    let allowed = string_list_arg(on.call, "allow");
+    let has_approved = !string_list_arg(on.call, "approved").is_empty();
+    let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
+    let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
+    let node = arg_or_placeholder(on.call, "node", "<node>");
+    let words = ["drain", node, "--ignore-daemonsets"];
+    let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
+    vec![format_kubectl_command(&words)]
 }
 
 /// How much of the step's time earlier attempts have used.
@@ -168,7 +161,7 @@ struct DrainProgress {
     /// The pods still on the node, by UID, because a new pod may reuse a name.
     left: BTreeMap<String, DrainPod>,
     /// The UIDs of the pods that were evicted or were already terminating.
-    told: BTreeSet<String>,
+    evicting: BTreeSet<String>,
     /// The number of pods evicted by this attempt.
     evicted: usize,
     /// Whether an eviction got no clear answer, and so may have succeeded.
@@ -250,11 +243,20 @@ impl DrainProgress {
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
-        let told = left.values().filter(|pod| pod.is_terminating());
-        let told = told.map(|pod| pod.metadata.uid.clone()).collect();
+        let evicting = left.values().filter(|pod| pod.is_terminating());
+        let evicting = evicting.map(|pod| pod.metadata.uid.clone()).collect();
         let was_cordoned = is_cordoned(&subject.object);
         let (node, blocked) = (node.to_owned(), BTreeMap::new());
-        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, is_in_doubt: false, blocked })
+        Ok(Self {
+            server,
+            node,
+            was_cordoned,
+            left,
+            evicting,
+            evicted: 0,
+            is_in_doubt: false,
+            blocked,
+        })
     }
 
     /// Evicts and waits until all pods are gone, or only pods that can never terminate remain. Returns those stuck
@@ -286,13 +288,13 @@ impl DrainProgress {
             if self.left.is_empty() {
                 return Ok(Vec::new());
             }
-            let all_told = self.left.keys().all(|uid| self.told.contains(uid));
+            let all_evicting = self.left.keys().all(|uid| self.evicting.contains(uid));
             // The remaining pods will never terminate if the kubelet is unresponsive. The same holds if the node is not
             // ready and they are long past their grace period, as when the container runtime is broken.
             let is_broken =
                 node.ready_status() == "False" || on.call.text("overdue") == Some("stuck");
             let never_go = node.ready_status() == "Unknown" || (is_broken && are_overdue);
-            if all_told && never_go {
+            if all_evicting && never_go {
                 return Ok(self.left.values().map(DrainPod::namespaced_name).collect());
             }
             // Give up on overdue pods even if the node shows as ready: while the controller manager is down, a node
@@ -314,7 +316,7 @@ impl DrainProgress {
                 .blocked
                 .get(uid)
                 .is_some_and(|(_, since)| since.elapsed() < EVICTION_RETRY_DELAY);
-            !self.told.contains(uid) && !blocked
+            !self.evicting.contains(uid) && !blocked
         };
         let due: Vec<DrainPod> =
             self.left.iter().filter(|(uid, _)| is_due(uid)).map(|(_, pod)| pod.clone()).collect();
@@ -324,15 +326,17 @@ impl DrainProgress {
             (pod.metadata.uid, answer)
         });
         let answers: Vec<_> = answers.buffer_unordered(EVICTION_CONCURRENCY).collect().await;
-        self.evicted +=
-            answers.iter().filter(|(_, one)| matches!(one, Ok(EvictionOutcome::Taken))).count();
-        self.is_in_doubt |= answers.iter().any(|(_, one)| match one {
+        self.evicted += answers
+            .iter()
+            .filter(|(_, outcome)| matches!(outcome, Ok(EvictionOutcome::Taken)))
+            .count();
+        self.is_in_doubt |= answers.iter().any(|(_, outcome)| match outcome {
             Ok(answer) => matches!(answer, EvictionOutcome::Unclear(_)),
             Err(failure) => failure.may_be_transient(),
         });
         for (uid, answer) in answers {
             match answer? {
-                EvictionOutcome::Taken => drop(self.told.insert(uid)),
+                EvictionOutcome::Taken => drop(self.evicting.insert(uid)),
                 EvictionOutcome::Gone => drop(self.left.remove(&uid)),
                 EvictionOutcome::Blocked(why) | EvictionOutcome::Unclear(why) => {
                     self.blocked.insert(uid, (why, Instant::now()));
@@ -345,13 +349,13 @@ impl DrainProgress {
     /// The failure for a drain that took too long, naming the remaining pods and their budgets.
     fn timeout_failure(&self) -> Failure {
         let left = self.left.iter().map(|(uid, pod)| match self.blocked.get(uid) {
-            Some((why, _)) if !self.told.contains(uid) => {
+            Some((why, _)) if !self.evicting.contains(uid) => {
                 format!("{} ({why})", pod.namespaced_name())
             }
             Some(_) | None => format!("{} (still Terminating)", pod.namespaced_name()),
         });
         let left: Vec<String> = left.collect();
-        let is_blocked = self.left.keys().any(|uid| !self.told.contains(uid));
+        let is_blocked = self.left.keys().any(|uid| !self.evicting.contains(uid));
         let kind = if is_blocked { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
         let message = format!(
             "the drain gave up with {} still on {}: {}",
@@ -366,8 +370,8 @@ impl DrainProgress {
 /// Lists the first few items and counts the rest.
 fn abbreviate_list(all: &[String]) -> String {
     let more = all.len().saturating_sub(LISTED_PODS_MAX);
-    let told = all[..all.len() - more].join("; ");
-    if more == 0 { told } else { format!("{told}; and {more} more") }
+    let listed = all[..all.len() - more].join("; ");
+    if more == 0 { listed } else { format!("{listed}; and {more} more") }
 }
 
 /// Whether an eviction takes effect.
@@ -396,9 +400,9 @@ pub(super) async fn evict(
     let path = format!("/api/v1/namespaces/{namespace}/pods/{own}/eviction{query}");
     let refusal = match server.create(&path, &eviction).await {
         // If two disruption budgets cover a pod, its eviction is refused in the body of a successful response.
-        Ok(said) if said["status"] == "Failure" => {
+        Ok(status) if status["status"] == "Failure" => {
             let message =
-                said["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
+                status["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
             let message = format!("{namespace}/{own} cannot be evicted: {message}");
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }

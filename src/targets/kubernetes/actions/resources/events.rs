@@ -1,6 +1,5 @@
 //! `kubernetes.events` reads the latest events of one object.
 
-use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
@@ -12,7 +11,7 @@ use crate::{
     kubernetes::objects::{KubeObjectClient, validate_object_name},
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+    action::{ActionSpec, CallSuccess, Failure, RequiredRbacRule},
     expr::{Type, Value},
 };
 
@@ -20,47 +19,36 @@ use quorate_domain::rules::{
 const EVENTS_MAX: usize = 20;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-pub(super) const LIST_EVENTS: RequiredRbacRule =
-    RequiredRbacRule { group: "", resource: "events", name: None, verbs: &["list"] };
+pub(super) const LIST_EVENTS: RequiredRbacRule = RequiredRbacRule::new("", "events", &["list"]);
 
-/// The `kubernetes.events` action.
-#[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadEvents;
+pub(in crate::kubernetes::actions) fn action() -> Action {
+    let event = Type::record([
+        ("type", Type::Str),
+        ("reason", Type::Str),
+        ("message", Type::Str),
+        ("count", Type::Int),
+        ("last_seen", Type::Str),
+    ]);
+    let spec = ActionSpec::read_only(
+        "kubernetes.events",
+        "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
+         any more.",
+    )
+    .titled("Read the events of the {kind} {name}")
+    .with_args(object_args([]))
+    .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+    .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
+    .needs_permissions(&[LIST_EVENTS]);
+    Action::new(spec, read_events)
+}
 
-#[async_trait]
-impl Action for ReadEvents {
-    fn spec(&self) -> ActionSpec {
-        let event = Type::record([
-            ("type", Type::Str),
-            ("reason", Type::Str),
-            ("message", Type::Str),
-            ("count", Type::Int),
-            ("last_seen", Type::Str),
-        ]);
-        ActionSpec::new(
-            "kubernetes.events",
-            ChangeScope::Nothing,
-            OnResume::Rerun,
-            "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
-             any more.",
-        )
-        .titled("Read the events of the {kind} {name}")
-        .with_args(object_args([]))
-        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-        .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
-        .needs_permissions(&[LIST_EVENTS])
-    }
-
-    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
-        let resource =
-            Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
-        let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
-        let kind = discover(&server, resource).await?;
-        kind.collection_path(resource, namespace)?;
-        let events =
-            latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
-        Ok(events_result(&events))
-    }
+async fn read_events(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let resource = Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
+    let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
+    let kind = discover(&server, resource).await?;
+    kind.collection_path(resource, namespace)?;
+    let events = latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
+    Ok(events_result(&events))
 }
 
 /// The parts of an event that a step keeps.
@@ -118,7 +106,7 @@ pub(super) async fn latest_events(
     let mut events: Vec<ObjectEvent> = Vec::new();
     let keep = |event: Json| {
         let event = ObjectEvent::from_json(&event);
-        events.insert(events.partition_point(|one| one.last_seen <= event.last_seen), event);
+        events.insert(events.partition_point(|other| other.last_seen <= event.last_seen), event);
         if events.len() > EVENTS_MAX {
             events.remove(0);
         }
@@ -130,10 +118,16 @@ pub(super) async fn latest_events(
 
 /// The result of a step that has read these events.
 pub fn events_result(events: &[ObjectEvent]) -> CallSuccess {
-    let lines = events.iter().map(|one| {
-        let times = if one.count > 1 { format!(" ({} times)", one.count) } else { String::new() };
-        let line =
-            format!("{} {} {}: {}{times}", one.last_seen, one.type_name(), one.reason, one.message);
+    let lines = events.iter().map(|event| {
+        let times =
+            if event.count > 1 { format!(" ({} times)", event.count) } else { String::new() };
+        let line = format!(
+            "{} {} {}: {}{times}",
+            event.last_seen,
+            event.type_name(),
+            event.reason,
+            event.message
+        );
         line.trim_start().to_owned()
     });
     let text = if events.is_empty() {
@@ -141,16 +135,15 @@ pub fn events_result(events: &[ObjectEvent]) -> CallSuccess {
     } else {
         lines.collect::<Vec<_>>().join("\n")
     };
-    let events = events.iter().map(|one| {
+    let events = events.iter().map(|event| {
         Value::map([
-            ("type", Value::str(one.type_name())),
-            ("reason", Value::str(one.reason.as_str())),
-            ("message", Value::str(one.message.as_str())),
-            ("count", Value::Int(one.count)),
-            ("last_seen", Value::str(one.last_seen.as_str())),
+            ("type", Value::str(event.type_name())),
+            ("reason", Value::str(event.reason.as_str())),
+            ("message", Value::str(event.message.as_str())),
+            ("count", Value::Int(event.count)),
+            ("last_seen", Value::str(event.last_seen.as_str())),
         ])
     });
-    let output =
-        Value::map([("events", Value::list(events.collect())), ("text", Value::str(text))]);
-    CallSuccess { output, changed: false }
+    let fields = [("events", Value::list(events.collect())), ("text", Value::str(text))];
+    CallSuccess::new(fields, false)
 }

@@ -35,11 +35,7 @@ pub(super) fn selection_args() -> [ArgSpec; 5] {
             ArgType::Text,
             "A field selector, such as `spec.nodeName=n1`.",
         ),
-        optional_arg(
-            "names",
-            ArgType::List(Box::new(ArgType::Text)),
-            "Only the objects with these names.",
-        ),
+        optional_arg("names", ArgType::list(ArgType::Text), "Only the objects with these names."),
         optional_arg(
             "state",
             ArgType::Word(&["failed", "succeeded", "finished"]),
@@ -130,7 +126,8 @@ impl<'c> Selection<'c> {
             let mut conditions = array_items(&object["status"]["conditions"]);
             object["status"]["phase"] == how
                 || (self.kind == "job"
-                    && conditions.any(|one| one["type"] == condition && one["status"] == "True"))
+                    && conditions
+                        .any(|entry| entry["type"] == condition && entry["status"] == "True"))
         };
         let is_among = |allowed: &Option<BTreeSet<&str>>, key: &str| {
             allowed

@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     host::storage::files::{io_failure, run_blocking},
+    kubernetes::actions::resources::subject::invalid,
     kubernetes::objects::validate_object_name,
 };
 use quorate_domain::{
@@ -41,10 +42,6 @@ pub(in crate::kubernetes::actions) struct ManifestObject {
     /// The object's API path.
     pub(in crate::kubernetes::actions) path: String,
     pub(in crate::kubernetes::actions) object: Json,
-}
-
-fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorKind::Invalid, message)
 }
 
 /// Reads the objects of the manifest that a call names. `ConfigMap`s come first, because new pods read them.
@@ -87,16 +84,16 @@ fn parse(bytes: &[u8]) -> Result<Vec<ManifestObject>, Failure> {
         if object.is_null() {
             continue;
         }
-        let one = ManifestObject::from_json(object)?;
+        let parsed = ManifestObject::from_json(object)?;
         if all
             .iter()
-            .any(|other| (other.is_daemon_set, &other.name) == (one.is_daemon_set, &one.name))
+            .any(|other| (other.is_daemon_set, &other.name) == (parsed.is_daemon_set, &parsed.name))
         {
-            return Err(invalid(format!("two objects of the same kind are named {}", one.name)));
+            return Err(invalid(format!("two objects of the same kind are named {}", parsed.name)));
         }
-        all.push(one);
+        all.push(parsed);
     }
-    all.sort_by_key(|one| one.is_daemon_set);
+    all.sort_by_key(|parsed| parsed.is_daemon_set);
     Ok(all)
 }
 
@@ -228,7 +225,7 @@ mod tests {
             with("DaemonSet", "ConfigMap").unwrap()[0].path,
             "/api/v1/namespaces/b/configmaps/a"
         );
-        for (from, to, told) in [
+        for (from, to, expected) in [
             ("DaemonSet", "ClusterRole", "not \"ClusterRole\""),
             (", namespace: b", "", "no namespace"),
             ("name: a", "name: ../a", "not a valid name"),
@@ -237,7 +234,7 @@ mod tests {
             ("a, namespace: b", "&x c, namespace: *x", "the alias on line 7"),
         ] {
             let refused = with(from, to).unwrap_err();
-            assert!(refused.message.contains(told), "{refused}");
+            assert!(refused.message.contains(expected), "{refused}");
         }
     }
 

@@ -1,8 +1,8 @@
 //! `statefulset.look`, `hold`, `release`, `set_args`, `reset_args` and `close`, which act on the whole `StatefulSet`.
 
-use super::{StatefulSetAction, action_spec};
+use super::{action_spec, set_action};
 use crate::{
-    dispatch::action::{ActionContext, done_without_output, optional_arg, required_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, optional_arg, required_arg},
     kubernetes::{
         actions::controllers::gitops,
         statefulset::{
@@ -57,7 +57,7 @@ fn hold_action_spec() -> ActionSpec {
     )])
 }
 
-pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
+pub(super) fn set_level_actions() -> Vec<Action> {
     let release = action_spec(
         "statefulset.release",
         ChangeScope::Service,
@@ -85,40 +85,36 @@ pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
         "Removes the helper pods that `statefulset.open` started.",
     );
     vec![
-        StatefulSetAction {
-            spec: probe_action_spec(),
-            act: |on| Box::pin(probe_stateful_set(on)),
-            typed: &[],
-        },
-        StatefulSetAction {
-            spec: hold_action_spec(),
-            act: |on| Box::pin(hold_stateful_set(on)),
-            typed: &[
-                "patch SET [updateStrategy: OnDelete; original settings saved in an annotation]",
-            ],
-        },
-        StatefulSetAction {
-            spec: release,
-            act: |on| Box::pin(release_stateful_set(on)),
-            typed: &["patch SET [original updateStrategy and template]"],
-        },
-        StatefulSetAction {
-            spec: set_args,
-            act: |on| Box::pin(set_pod_start_mode(on, on.call.text("initial_cluster"))),
-            typed: &[
+        set_action(probe_action_spec(), probe_stateful_set, &[]),
+        set_action(
+            hold_action_spec(),
+            hold_stateful_set,
+            &["patch SET [updateStrategy: OnDelete; original settings saved in an annotation]"],
+        ),
+        set_action(
+            release,
+            release_stateful_set,
+            &["patch SET [original updateStrategy and template]"],
+        ),
+        set_action(
+            set_args,
+            async |on: ActionContext<'_>| {
+                set_pod_start_mode(on, on.call.text("initial_cluster")).await
+            },
+            &[
                 "patch SET [initial-cluster-state=existing, initial-cluster as returned by member add]",
             ],
-        },
-        StatefulSetAction {
-            spec: reset_args,
-            act: |on| Box::pin(set_pod_start_mode(on, None)),
-            typed: &["patch SET [initial-cluster without any of its pods]"],
-        },
-        StatefulSetAction {
-            spec: close,
-            act: |on| Box::pin(close_member_volumes(on)),
-            typed: &["delete pods -l app.kubernetes.io/name=quorate-volume"],
-        },
+        ),
+        set_action(
+            reset_args,
+            async |on: ActionContext<'_>| set_pod_start_mode(on, None).await,
+            &["patch SET [initial-cluster without any of its pods]"],
+        ),
+        set_action(
+            close,
+            close_member_volumes,
+            &["delete pods -l app.kubernetes.io/name=quorate-volume"],
+        ),
     ]
 }
 
@@ -138,10 +134,11 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     }
     let around = on.call.text("around").and_then(|name| on.cluster.member(name));
     let middle = around.map(|member| set.ordinal(member));
-    let others = on.cluster.etcd.members.iter().filter(|one| Some(set.ordinal(one)) != middle);
+    let others =
+        on.cluster.etcd.members.iter().filter(|member| Some(set.ordinal(member)) != middle);
     let mut others: Vec<_> = others.collect();
-    others.sort_by_key(|one| set.ordinal(one).abs_diff(middle.unwrap_or(0)));
-    let mut names: Vec<&str> = others.iter().map(|one| one.name.as_str()).collect();
+    others.sort_by_key(|member| set.ordinal(member).abs_diff(middle.unwrap_or(0)));
+    let mut names: Vec<&str> = others.iter().map(|member| member.name.as_str()).collect();
     let turns = |names: &[&str]| {
         Value::map(
             (1..).zip(names).map(|(turn, name)| (format!("{turn}-{name}"), Value::str(*name))),
@@ -149,14 +146,14 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     };
     let outward = turns(&names);
     names.reverse();
-    let output = Value::map([
+    let fields = [
         ("namespace", Value::str(set.named.namespace.as_str())),
         ("name", Value::str(set.named.name.as_str())),
         ("held", Value::Bool(HoldAnnotation::from_object(&set.object).is_some())),
         ("inward", turns(&names)),
         ("outward", outward),
-    ]);
-    Ok(CallSuccess { output, changed: false })
+    ];
+    Ok(CallSuccess::new(fields, false))
 }
 
 async fn set_pod_start_mode(
