@@ -92,7 +92,7 @@ impl RuleEditor {
             || defined.has_kind("Override")
             || defined.has("Response", scenario.response.as_str())
             || playbooks.any(|playbook| {
-                let mut names = playbook.outline.called.keys().chain([&playbook.name]);
+                let mut names = playbook.summary.called.keys().chain([&playbook.name]);
                 self.is_changed(playbook)
                     || names.any(|name| defined.has("Playbook", name.as_str()))
             })

@@ -180,14 +180,14 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
         writes: WriteHints::default(),
         attested,
         doubts: &[],
-        built: None,
+        rebuilt_cluster_id: None,
     };
     let probe =
         Observation::from_evidence(evidence, &QuiescedMembers::default(), known, clock.now());
     let membership = warnings(&cluster.etcd, &probe, None, clock.now()).into_iter();
     let membership =
-        membership.filter(|it| matches!(it.about, WarningKind::Members | WarningKind::Split));
-    let sources = probe.remembered.source_trust.iter().flat_map(|(member, sources)| {
+        membership.filter(|it| matches!(it.kind, WarningKind::Members | WarningKind::Split));
+    let sources = probe.retained_readings.source_trust.iter().flat_map(|(member, sources)| {
         let reports = [
             (inventory_mismatch(sources.process.as_ref()), "`host` and `service`"),
             (inventory_mismatch(sources.data.as_ref()), "`host` and `data_dir`"),

@@ -119,7 +119,7 @@ impl<'t> ClusterDefaults<'t> {
         };
         let spec = |name: &str| keys.iter().find(|key| key.name == name);
         let is_alternative =
-            |name: &str| spec(name).is_some_and(|key| key.need == KeyRequirement::OneOf);
+            |name: &str| spec(name).is_some_and(|key| key.requirement == KeyRequirement::OneOf);
         let has_chosen = own.iter().any(|(key, _)| is_alternative(&key.name));
         for (key, value) in shared {
             match own.iter().position(|(own, _)| own.name == key.name) {

@@ -102,12 +102,10 @@ pub struct Cluster {
     /// Access to the cluster's Kubernetes API, if it has one.
     pub kubernetes: Option<Kubernetes>,
     /// The Kubernetes cluster that runs the etcd members as pods. This entry does not repair its nodes or API servers.
-    #[deprecated(note = "RENAME hosting_cluster")]
-    pub hosting: Option<Kubernetes>,
+    pub hosting_cluster: Option<Kubernetes>,
     /// The namespace and name of every etcd `StatefulSet` in the inventory, if this entry has a Kubernetes API. Two
     /// kubeconfigs may lead to the same cluster, so the list includes those of all other entries.
-    #[deprecated(note = "RENAME etcd_stateful_sets")]
-    pub managed_sets: Option<Arc<BTreeSet<(String, String)>>>,
+    pub etcd_stateful_sets: Option<Arc<BTreeSet<(String, String)>>>,
     /// The management cluster that runs Cluster API and Argo CD, if it is a separate one.
     pub management: Option<Kubernetes>,
     /// The port on which the API server of each control plane listens, if it is configured.
@@ -520,8 +518,7 @@ impl Cluster {
     }
 
     /// An empty entry, such as for a cluster that has left the inventory. It matches no alerts and has nothing to probe.
-    #[deprecated(note = "RENAME placeholder")]
-    pub fn retired(name: ClusterName) -> Self {
+    pub fn placeholder(name: ClusterName) -> Self {
         Self {
             name,
             matches: Matchers::none(),
@@ -529,8 +526,8 @@ impl Cluster {
             hosts: SmallMap::new(),
             etcd: Etcd::unconfigured(),
             kubernetes: None,
-            hosting: None,
-            managed_sets: None,
+            hosting_cluster: None,
+            etcd_stateful_sets: None,
             config_dir: PathBuf::new(),
             management: None,
             api_port: None,

@@ -61,7 +61,7 @@ impl Condition {
             cell.last_nodes_observation().is_some()
         };
         let (level, title) = match worst {
-            _ if cell.setup.is_retired => (ConditionLevel::Unknown, "Not configured"),
+            _ if cell.setup.is_removed_from_inventory => (ConditionLevel::Unknown, "Not configured"),
             Some((level, kind)) => (level, kind.title()),
             None if !is_probed => (ConditionLevel::Unknown, "Not probed"),
             None if probe.is_some_and(|it| it.judgement.voters.len() == 1) => {
@@ -105,11 +105,11 @@ pub(crate) fn most_urgent_record(cell: &Cell, problems: &[Problem]) -> Option<Wh
                 || Some(run.id)
                     == cell
                         .active_repair_run()
-                        .filter(|it| it.plan.scope.is_wide())
+                        .filter(|it| it.plan.scope.locks_cluster_or_control_plane())
                         .map(|it| it.id))
     });
     if let Some(run) =
-        standalone.min_by_key(|run| (!run.is_awaiting_approval(), !run.plan.scope.is_wide()))
+        standalone.min_by_key(|run| (!run.is_awaiting_approval(), !run.plan.scope.locks_cluster_or_control_plane()))
     {
         return Some(WhySubject::Run(run.id));
     }

@@ -51,7 +51,7 @@ pub fn describe_run_target(cell: &Cell, run: &Run) -> String {
         return describe_subject(cell, &incident.subject);
     }
     let node = run.plan.nodes.keys().next().map(NodeName::as_str);
-    let response = run.plan.ordered.as_ref().and_then(|order| order.response.as_ref());
+    let response = run.plan.manual_or_scheduled.as_ref().and_then(|order| order.response.as_ref());
     let about = response.and_then(|name| Some(cell.response(name.as_str())?.about));
     describe_part(cell, about.or(node.map(|_| RepairComponent::Node)), node)
 }
@@ -107,7 +107,7 @@ fn describe_part(cell: &Cell, about: Option<RepairComponent>, node: Option<&str>
 /// The condition of a cluster's etcd, or of its nodes if it has no etcd.
 pub fn describe_etcd(cell: &Cell) -> String {
     let cluster = cell.name();
-    if !cell.inventory().has_etcd() && !cell.setup.is_retired {
+    if !cell.inventory().has_etcd() && !cell.setup.is_removed_from_inventory {
         return match cell.last_nodes_observation() {
             _ if cell.inventory().kubernetes.is_none() => {
                 format!("{cluster} has no etcd or Kubernetes to probe.")

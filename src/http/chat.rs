@@ -125,7 +125,7 @@ impl ApiState {
             found.ok_or_else(|| Refusal::NotFound("The run no longer exists.".into()))?;
         let id = run.id.short();
         let Some((_, ask)) =
-            run.ask.as_ref().filter(|_| request_token(run).as_deref() == Some(token))
+            run.approval_request.as_ref().filter(|_| request_token(run).as_deref() == Some(token))
         else {
             return Err(Refusal::Stale(match (&run.approval, &run.denied) {
                 _ if run.is_awaiting_approval() => {

@@ -137,7 +137,7 @@ fn new_history_notification(source: Source<'_>) -> Option<Notification> {
 
 /// The notification for an incident whose guards call for an operator.
 fn operator_call(source: Source<'_>, incident: &Incident) -> Option<Notification> {
-    let (cell, decision) = (source.cell, incident.operator_call.as_ref()?);
+    let (cell, decision) = (source.cell, incident.open_ask_or_escalation.as_ref()?);
     let (kind, label, effect) = match decision.action.as_str() {
         "escalate" => (Kind::Escalate, "Escalated", "quorate cannot repair this by itself"),
         "ask" => (Kind::Ask, "Operator needed", "The repair is waiting for you"),

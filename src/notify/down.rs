@@ -77,7 +77,7 @@ fn is_worth_a_page(cell: &Cell, problem: &Problem) -> bool {
         let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
         return cell.inventory().has_probe_trigger()
             && problem.run.is_none()
-            && incident.is_none_or(|one| one.operator_call.is_none());
+            && incident.is_none_or(|one| one.open_ask_or_escalation.is_none());
     }
     if problem.kind == ProblemKind::HistoryChanged {
         return problem.impact == Impact::Outage; // Otherwise it has only its own notification.
@@ -106,7 +106,7 @@ fn is_held(cell: &Cell, now: Time) -> bool {
 
 /// Whether the run is a repair that is not waiting for an operator, a host or a retry, and is not preparing a request.
 fn is_progressing(cell: &Cell, run: &Run) -> bool {
-    let is_retried = |row: &StepRun| matches!(row.stage, StepStatus::Failed { last: false, .. });
+    let is_retried = |row: &StepRun| matches!(row.status, StepStatus::Failed { last: false, .. });
     run.state() == "running"
         && (matches!(run.mode, RunMode::Auto) || run.approval.is_some())
         && collect_action_calls(&run.plan.steps)

@@ -107,9 +107,9 @@ fn outcome_notification(source: Source<'_>, run: &Run) -> Option<Notification> {
     let losses = losses.map(|loss| format!("Data loss: {}.", loss.loss.describe()));
     // Only the steps show what was rolled back or changed, and which message was not sent.
     let is_eventful = |row: &StepRun| {
-        matches!(row.stage, StepStatus::Failed { .. }) || row.before.get(CHANGE_FIELD).is_some()
+        matches!(row.status, StepStatus::Failed { .. }) || row.before.get(CHANGE_FIELD).is_some()
     };
-    let view = if run.entries.is_empty() && !run.steps.values().any(is_eventful) {
+    let view = if run.cleanup_entries.is_empty() && !run.steps.values().any(is_eventful) {
         RunView::summary(run)
     } else {
         RunView::detailed(cell, run, run.at)
@@ -140,7 +140,7 @@ fn result_notes(run: &Run) -> impl Iterator<Item = String> {
     let changes = run
         .steps
         .values()
-        .filter(|row| has_result && matches!(row.stage, StepStatus::Done { changed: true, .. }));
+        .filter(|row| has_result && matches!(row.status, StepStatus::Done { changed: true, .. }));
     let first_change = changes.map(|row| row.order).min();
     let rows = run.steps.values().filter(|row| first_change.is_some_and(|first| row.order > first));
     let notes: BTreeMap<_, _> =

@@ -142,7 +142,7 @@ impl<'a> OutageReport<'a> {
         } else if with_requests && !requests.is_empty() {
             let each = requests.iter().map(|run| describe_request(run));
             lines.insert(0, format!("Approval needed: {}.", short_list(each)));
-            let asks = requests.iter().filter_map(|run| run.ask.as_ref());
+            let asks = requests.iter().filter_map(|run| run.approval_request.as_ref());
             let changes: Vec<_> = asks.flat_map(|(_, ask)| &ask.changes).collect();
             lines.extend(quote(
                 changes.iter().map(|one| one.change.describe_planned()),

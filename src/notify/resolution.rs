@@ -28,7 +28,7 @@ pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) 
         _ => {}
     }
     let cluster = &notification.cluster;
-    let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_retired) else {
+    let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_removed_from_inventory) else {
         return Some(format!("Closed: {cluster} is no longer in the configuration."));
     };
     let run = notification.run(&cell);
@@ -102,7 +102,7 @@ fn loss_resolution_text(cell: &Cell, id: LossId) -> String {
 fn incident_resolution_text(cell: &Cell, incident: &Incident) -> String {
     let problem = problem::describe_subject(cell, &incident.subject);
     match (&incident.closed, &incident.decision) {
-        (None, _) if incident.operator_call.is_some() => format!(
+        (None, _) if incident.open_ask_or_escalation.is_some() => format!(
             "Update: {problem} An operator is still needed, and another notification says why."
         ),
         (None, Some(standing)) if !incident.is_repairing() => format!(

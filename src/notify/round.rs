@@ -174,7 +174,7 @@ impl Rounds {
     ) -> (Vec<Notification>, Vec<ClusterRound>) {
         let (waits, now) = (std::mem::take(&mut self.heartbeat_waits), state.now());
         let (of_server, mut found) = (server::conditions(state, memory), Vec::new());
-        for cell in state.cells().into_iter().filter(|cell| !cell.setup.is_retired) {
+        for cell in state.cells().into_iter().filter(|cell| !cell.setup.is_removed_from_inventory) {
             let arrival = heartbeats.get(cell.name()).copied();
             let missing = self.heartbeat_waits.update(&waits, (state, &cell), arrival);
             round.heartbeats.extend(missing.clone().map(|it| (cell.name().clone(), it)));

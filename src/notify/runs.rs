@@ -132,7 +132,7 @@ pub(crate) fn started_action_calls(
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
         Some((path.to_string(), call, row))
     });
-    steps.chain(run.entries.iter().filter_map(|(key, row)| {
+    steps.chain(run.cleanup_entries.iter().filter_map(|(key, row)| {
         let step = run.plan.step(&key.step)?;
         let (word, list) = match key.list {
             CleanupList::Undo => ("undo", &step.undo),

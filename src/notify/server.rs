@@ -45,7 +45,7 @@ fn isolation_notification(
     memory: &NotificationTracker,
 ) -> Option<Notification> {
     let (cells, now) = (state.cells(), state.now());
-    let affected = cells.iter().filter(|cell| !cell.setup.is_retired);
+    let affected = cells.iter().filter(|cell| !cell.setup.is_removed_from_inventory);
     let affected: Vec<_> = affected
         .filter_map(|cell| {
             // Members that answer without a leader are an outage, which has a page of its own.

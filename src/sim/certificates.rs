@@ -59,7 +59,7 @@ impl SimCertificates {
             }
         }
         if !rejecting.is_empty() && rejecting.len() == evidence.members.len() {
-            (evidence.voters, evidence.refused) = (None, true);
+            (evidence.quorum_read, evidence.was_read_rejected) = (None, true);
             evidence.read_error = Some(REJECTION.into());
         }
         evidence

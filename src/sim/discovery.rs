@@ -43,7 +43,7 @@ pub(super) fn limit_to_endpoints(
     mut evidence: EtcdEvidence,
 ) -> EtcdEvidence {
     let Some(SimDiscovery { settings, known }) = &world.discovery else { return evidence };
-    let found = evidence.voters.as_ref().map(|set| {
+    let found = evidence.quorum_read.as_ref().map(|set| {
         let members = set.members.iter().filter_map(|(name, listed)| {
             Some(DiscoveredMember {
                 name: name.clone(),

@@ -26,7 +26,7 @@ impl FakeTarget {
 
     /// The result of a probe of the API servers and nodes. The API server must not be set to hang.
     pub fn answer_node_probe(&self, request: &NodeProbeRequest, now: Time) -> Input {
-        let probed = self.probe_kubernetes(request.leases, || now).now_or_never();
+        let probed = self.probe_kubernetes(request.list_leases, || now).now_or_never();
         Input::NodesLooked(probed.map(|(servers, nodes)| {
             let hosts = self.probe_hosts(&request.hosts, now);
             let pods =

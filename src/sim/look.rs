@@ -53,11 +53,11 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
         members: members.collect(),
         hosts: hosts.collect(),
         certificates: Vec::new(),
-        voters,
+        quorum_read: voters,
         read_error: rivals
             .first()
             .map(|_| "the members form two clusters, each with its own leader".into()),
-        refused: false,
+        was_read_rejected: false,
         split_reads: rivals,
         discovered: None,
         claims: world.claim_at(at).into_iter().collect(),
@@ -73,7 +73,7 @@ pub(super) fn timed_out_evidence(world: &SimClusterModel, at: Time) -> EtcdEvide
     let mut seen = probe_cluster(world, at);
     seen.control.iter_mut().for_each(|control| control.reachable = false);
     seen.hosts.values_mut().for_each(|host| (host.reachable, host.free_bytes) = (false, None));
-    (seen.voters, seen.split_reads, seen.read_error) = (None, Vec::new(), None);
+    (seen.quorum_read, seen.split_reads, seen.read_error) = (None, Vec::new(), None);
     let (cause, detail, took) =
         (UnknownReadingCause::Timeout, "no response from any source (simulated)", 1);
     for member in seen.members.values_mut() {
@@ -243,7 +243,7 @@ fn metrics_view(
         revision: Some(data.revision),
         has_leader: Some(status.leader.is_some()),
         learner: Some(status.learner),
-        elections: None,
+        leader_changes: None,
         quota: Some(DB_QUOTA_BYTES),
         fsyncs: totals,
         commits: totals,
@@ -255,7 +255,7 @@ fn process_reading(machine: &SimMachine, running: &SimProcess) -> Process {
         pid: running.pid,
         started_at: Some(running.started_at),
         argv: vec!["etcd".into()],
-        takes_none: running.hung,
+        is_not_accepting_connections: running.hung,
         forces: machine.flagged.then(|| "in its arguments".into()),
         clients: Vec::new(),
     }

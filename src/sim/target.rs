@@ -109,7 +109,7 @@ impl FakeTarget {
         }
         if wrongs.contains(&FaultBehavior::IsLost) {
             return Err(Failure {
-                was_lost: true,
+                connection_was_lost: true,
                 ..injected_failure(ErrorKind::Unavailable, &call.action)
             });
         }

@@ -118,7 +118,7 @@ async fn unresponsive_member_is_read_from_copy() {
     let seen = target.assess(Depth::Full, &|| Time(1)).await;
     assert!(seen.members["m1"].client.value().is_none());
     assert!(seen.members["m1"].peer.value().is_some());
-    assert!(seen.voters.is_none());
+    assert!(seen.quorum_read.is_none());
     run_member_action(&target, "host.service.stop", "m1").await;
     let m1 = ("member", Value::str("m1"));
     run_action(&target, "etcd.data_copy", &[m1.clone(), ("to", Value::str("scratch"))])
@@ -163,18 +163,18 @@ async fn outcome_check_follows_injected_faults() {
 async fn network_faults_hide_voters() {
     let target = FakeTarget::new(["m1", "m2", "m3"]).revision(5);
     let seen = target.assess(Depth::Shallow, &|| Time(1)).await;
-    assert_eq!(seen.voters.unwrap().voters().count(), 3);
+    assert_eq!(seen.quorum_read.unwrap().voters().count(), 3);
     assert!(target.write_as_client(3));
     target.set_network_isolated(true);
     let seen = target.assess(Depth::Full, &|| Time(1)).await;
     assert!(
-        seen.voters.is_none()
+        seen.quorum_read.is_none()
             && seen.members.values().all(|member| member.client.value().is_none())
     );
     target.set_network_isolated(false);
     target.set_partitioned(true);
     assert!(!target.write_as_client(1));
-    assert!(target.assess(Depth::Full, &|| Time(1)).await.voters.is_none());
+    assert!(target.assess(Depth::Full, &|| Time(1)).await.quorum_read.is_none());
 }
 
 /// Covers requirement E4 (tests/README.md).
@@ -237,10 +237,10 @@ async fn faults_fail_hang_or_delay_requests() {
     assert!(hangs.is_err());
     assert!(matches!(target.probe(&call, &before).await, InterruptedCallStatus::NotDone { .. }));
     let began = Instant::now();
-    assert!(target.assess(Depth::Full, &|| Time(1)).await.voters.is_some());
+    assert!(target.assess(Depth::Full, &|| Time(1)).await.quorum_read.is_some());
     assert_eq!(began.elapsed(), Duration::from_mins(1));
     let nobody = target.assess(Depth::Full, &|| Time(1)).await;
-    assert!(nobody.voters.is_none() && nobody.members["m1"].process.value().is_none());
+    assert!(nobody.quorum_read.is_none() && nobody.members["m1"].process.value().is_none());
     let hangs = tokio::time::timeout(brief, target.assess(Depth::Full, &|| Time(1))).await;
     assert!(hangs.is_err());
     let target = target.fault(Fault::new(FaultedRequestKind::Act, "host.service.stop", minute));

@@ -284,10 +284,10 @@ impl InventoryTarget {
         if let Some(api) = &self.kubernetes {
             all.extend(Box::pin(api.preflight_sample_nodes(&self.cluster)).await);
         }
-        if self.cluster.hosting.is_none() {
+        if self.cluster.hosting_cluster.is_none() {
             report_outdated_agents(&self.cluster, &mut all).await;
         }
-        if self.cluster.hosting.is_some() {
+        if self.cluster.hosting_cluster.is_some() {
             all.extend(Box::pin(statefulset::fit::run_preflight_checks(&self.cluster)).await);
         }
         all.extend(epochs);
@@ -317,7 +317,7 @@ impl InventoryTarget {
         }
         let entry = self.inventory_entry_for_call(call, false).await?;
         let done = route::perform_call(&entry, call, before, deadline).await?;
-        if spec.releases && done.changed {
+        if spec.returns_member_to_service && done.changed {
             let on = ActionContext { cluster: &self.cluster, call };
             self.tokens.invalidate_member(&on.member()?.client); // The member was restarted.
         }
@@ -445,7 +445,7 @@ impl Target for InventoryTarget {
         Box::pin(async move {
             if let Some(kubernetes) = &self.kubernetes {
                 kubernetes.publish_event_in_order(&self.cluster, notice).await;
-            } else if self.cluster.hosting.is_some() {
+            } else if self.cluster.hosting_cluster.is_some() {
                 kubernetes::publish_event(&self.cluster, notice).await;
             }
         })
@@ -472,7 +472,7 @@ impl Target for InventoryTarget {
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<CallSuccess, Failure>> {
         let once = move || self.run_call(call, before, deadline);
-        let may_repeat = self.cluster.hosting.is_some()
+        let may_repeat = self.cluster.hosting_cluster.is_some()
             && route::find_action(call).is_ok_and(|action| action.is_retried_during_api_outage);
         let patient = patience::retry_transient_failures(may_repeat, deadline, once);
         Box::pin(deadline::run_effect(deadline, self.with_member_access(patient)))
@@ -560,7 +560,7 @@ impl Target for InventoryTarget {
         if self.cluster.etcd.discovery.is_some() {
             return Box::pin(std::future::ready(Ok(Toolsets::new())));
         }
-        if self.cluster.hosting.is_some() {
+        if self.cluster.hosting_cluster.is_some() {
             return Box::pin(
                 statefulset::fit::read_repair_toolsets(&self.cluster)
                     .map_err(|error| error.to_string()),

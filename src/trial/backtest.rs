@@ -106,7 +106,7 @@ impl<'r> Backtest<'r> {
                 match self.rules.for_cluster_ref(&subject.cluster).responses.get(&subject.response)
                 {
                     None => "the response is disabled or no longer exists".to_owned(),
-                    Some(response) if alert.is_empty() => (!response.opens_by_poll
+                    Some(response) if alert.is_empty() => (!response.is_always_probe_triggered
                         && !response.follows_triggers)
                         .then(|| "`watch` is off".to_owned())?,
                     Some(response) => response
@@ -142,18 +142,18 @@ impl<'r> Backtest<'r> {
 }
 
 fn decision_difference(basis: &Basis, now: &ResponseDecision) -> Option<(String, String)> {
-    let then = &basis.answer;
+    let then = &basis.decision;
     if then.is_triggered && !now.is_triggered {
         return Some((
             describe_decision(then),
             "`when` is false, so these alerts do not open an incident".into(),
         ));
     }
-    let held = text::duration(basis.held.longest);
+    let held = text::duration(basis.confirm_streak.longest);
     if describe_decision(then) != describe_decision(now) || then.until != now.until {
         let is_short = now.reason.as_deref() == Some("grace") && now.until.is_none();
         let why = if is_short {
-            format!(": `confirm` had held for {}", text::duration(basis.held.span))
+            format!(": `confirm` had held for {}", text::duration(basis.confirm_streak.span))
         } else {
             String::new()
         };

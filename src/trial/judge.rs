@@ -226,7 +226,7 @@ fn actual_fact(
             ExpectedFact::Steps(completed_step_names(run.into_iter().flat_map(|run| &run.steps)))
         }
         ExpectedFact::Undone(_) => {
-            let entries = run.into_iter().flat_map(|run| &run.entries);
+            let entries = run.into_iter().flat_map(|run| &run.cleanup_entries);
             let undos = entries.filter(|(key, _)| key.list == CleanupList::Undo);
             ExpectedFact::Undone(completed_step_names(undos.map(|(key, row)| (&key.step, row))))
         }

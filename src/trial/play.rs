@@ -161,7 +161,7 @@ async fn run_timeline(
     // With `healthy_for: 0`, the engine must never see the cluster healthy. Apply the state changes of time 0 before
     // the engine starts and probes it.
     let is_first =
-        |event: &&Event| event.at.is_zero() && matches!(event.happens, ScenarioEventKind::State(_));
+        |event: &&Event| event.at.is_zero() && matches!(event.kind, ScenarioEventKind::State(_));
     while let Some(event) = events.next_if(|one| scenario.healthy_for.is_zero() && is_first(one)) {
         apply_timeline_event(event, stage).await?;
     }
@@ -174,7 +174,7 @@ async fn run_timeline(
     while let Some(now) = next {
         stage.advance_clock_to(SCENARIO_START_TIME.after(now)).await?;
         while let Some(event) = events.next_if(|event| event.at <= now) {
-            if let ScenarioEventKind::Fail { action, .. } = &event.happens {
+            if let ScenarioEventKind::Fail { action, .. } = &event.kind {
                 faults.push((event, action, count_action_calls(stage, action)));
             }
             misses.extend(
@@ -206,7 +206,7 @@ async fn run_timeline(
 /// A miss for each script of replies that answered no call.
 fn unused_scripts(scenario: &Scenario, stage: &TrialHarness) -> Vec<UnmetExpectation> {
     let events = scenario.timeline.iter();
-    let scripts = events.filter(|event| matches!(event.happens, ScenarioEventKind::Replies(_)));
+    let scripts = events.filter(|event| matches!(event.kind, ScenarioEventKind::Replies(_)));
     let reasons = scripts.zip(stage.model.unused_script_reasons());
     reasons
         .filter_map(|(event, why)| Some(UnmetExpectation::for_refused_event(event, why?)))
@@ -257,7 +257,7 @@ async fn apply_timeline_event(
 ) -> Result<Option<String>, TrialError> {
     let now = SCENARIO_START_TIME.after(event.at);
     let said = Attribution { by: "the scenario".into(), reason: format!("line {}", event.line) };
-    let order = match &event.happens {
+    let order = match &event.kind {
         ScenarioEventKind::State(changes) => {
             for change in changes {
                 stage.model.change(change);

@@ -41,7 +41,7 @@ impl Leadership {
     pub(super) fn new(lease: Lease, installation: String, engine: Handle) -> Self {
         let cells = engine.state().cells();
         let recovered =
-            cells.iter().map(|cell| (cell.name().clone(), cell.state.next.into())).collect();
+            cells.iter().map(|cell| (cell.name().clone(), cell.state.next_position.into())).collect();
         Self { lease, installation, engine, recovered }
     }
 }
@@ -52,7 +52,7 @@ impl ShardLeader for Leadership {
     }
 
     fn stamp(&self, cluster: &ClusterName) -> LeaderStamp {
-        let position = self.engine.state().cell(cluster.as_str()).map_or(0, |cell| cell.state.next);
+        let position = self.engine.state().cell(cluster.as_str()).map_or(0, |cell| cell.state.next_position);
         LeaderStamp { installation: self.installation.clone(), epoch: self.lease.epoch(), position }
     }
 

@@ -7,7 +7,7 @@ use quorate_domain::{
 
 /// Describes a key: its meaning, its type, whether it is required, and its default.
 pub fn describe_key(key: &KeySchema) -> String {
-    let need = match key.need {
+    let need = match key.requirement {
         KeyRequirement::Optional => None,
         KeyRequirement::Required => Some("required"),
         KeyRequirement::OneOf => Some("exactly one of the alternative keys is required"),

@@ -73,7 +73,7 @@ fn object_schema(keys: &[KeySchema]) -> Json {
         (key.name.to_owned(), with_keywords(form_schema(&key.form), told))
     };
     let properties: Map<String, Json> = keys.iter().map(property).collect();
-    let named = |need| keys.iter().filter(move |key| key.need == need).map(|key| key.name);
+    let named = |need| keys.iter().filter(move |key| key.requirement == need).map(|key| key.name);
     let required: Vec<Json> = named(KeyRequirement::Required).map(Json::from).collect();
     let one_of: Vec<Json> =
         named(KeyRequirement::OneOf).map(|name| json!({"required": [name]})).collect();

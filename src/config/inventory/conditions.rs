@@ -1,7 +1,7 @@
 //! Reads `kubernetes.conditions`: the remedy for each node condition.
 
 use quorate_domain::{
-    node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy, bad_status},
+    node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy, is_problem_when_true_by_default},
     rules::{
         codes,
         form::ValueSchema,
@@ -49,7 +49,7 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Conditi
             let (message, help) =
                 ("condition types are case-sensitive", format!("did you mean `{known}`?"));
             sink.add_help(&codes::BAD_NAME, &key.span, message, help);
-        } else if let Some(entry) = read_entry(value, bad_status(&key.name), sink) {
+        } else if let Some(entry) = read_entry(value, is_problem_when_true_by_default(&key.name), sink) {
             table.0.insert(key.name.clone(), entry);
         }
     }

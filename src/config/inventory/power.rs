@@ -98,7 +98,7 @@ pub(super) fn reject_shared_controllers(
     for (name, host) in hosts {
         let written = node.get(name.as_str()).and_then(|host| host.get("power"));
         let (Some(power), Some(written)) = (&host.power, written) else { continue };
-        let entry = power.controller_entry();
+        let entry = power.controller_and_machine();
         let first = *owners.entry(entry.clone()).or_insert(name);
         if first != name {
             let message = format!("{name} and {first} would switch the same machine: {entry}");

@@ -95,13 +95,13 @@ pub(in crate::config) fn check_scheduled_playbooks(
         for (name, _) in &cluster.schedule {
             let why = match rules.playbooks.get(name) {
                 None => Some("is not loaded".to_owned()),
-                Some(playbook) if playbook.is_upkeep() => {
+                Some(playbook) if playbook.is_database_maintenance() => {
                     cluster.etcd.why_incapable(&playbook.needed_capabilities(&catalogue()))
                 }
                 Some(playbook) if !playbook.may_be_scheduled() => {
                     Some("changes the cluster, needs approval or requires parameters".to_owned())
                 }
-                Some(playbook) if cluster.hosting.is_some() && !opens_volumes(playbook) => {
+                Some(playbook) if cluster.hosting_cluster.is_some() && !opens_volumes(playbook) => {
                     Some("cannot access the volumes of a StatefulSet".to_owned())
                 }
                 Some(playbook) => {

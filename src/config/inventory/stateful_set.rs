@@ -86,8 +86,8 @@ pub(in crate::config) fn share_managed_sets(clusters: &mut [Arc<Cluster>]) {
     }
     let sets = Arc::new(sets);
     for cluster in clusters {
-        if cluster.kubernetes.is_some() || cluster.hosting.is_some() {
-            Arc::make_mut(cluster).managed_sets = Some(Arc::clone(&sets));
+        if cluster.kubernetes.is_some() || cluster.hosting_cluster.is_some() {
+            Arc::make_mut(cluster).etcd_stateful_sets = Some(Arc::clone(&sets));
         }
     }
 }

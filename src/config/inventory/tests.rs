@@ -278,7 +278,7 @@ clusters:
 ";
     let loaded = InventoryFixture::new(&[("quorate.yaml", config)]).load();
     let clusters = loaded.config.unwrap().clusters;
-    let sets = clusters[0].managed_sets.as_deref().unwrap();
+    let sets = clusters[0].etcd_stateful_sets.as_deref().unwrap();
     assert_eq!(sets.iter().collect::<Vec<_>>(), [&("db".to_owned(), "etcd".to_owned())]);
 }
 

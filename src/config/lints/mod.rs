@@ -131,7 +131,7 @@ pub(super) fn finding_free_playbook_sources(rules: &Rules) -> BTreeSet<&str> {
         ];
         named.iter().all(Vec::is_empty) && !may_silence(playbook) && !has_argv_or_url(playbook)
     });
-    plain.map(|playbook| &*playbook.outline.document).collect()
+    plain.map(|playbook| &*playbook.summary.document).collect()
 }
 
 fn has_argv_or_url(playbook: &Playbook) -> bool {
@@ -142,7 +142,7 @@ fn has_argv_or_url(playbook: &Playbook) -> bool {
 /// The parameters that the playbook never references. A parameter that names members whose data may be destroyed is
 /// never reported: a guard reads it, to check that those members are permanently lost.
 fn unused_params(playbook: &Playbook) -> Vec<&str> {
-    let written = &playbook.outline.document;
+    let written = &playbook.summary.document;
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let read: Vec<_> = written
         .split("params.")
@@ -165,7 +165,7 @@ fn warn_unused_params(playbook: &Playbook, spec: &Node, sink: &mut DiagnosticSin
 }
 
 fn may_silence(playbook: &Playbook) -> bool {
-    collect_action_calls(&playbook.steps).iter().any(|call| call.traits.is_incidental)
+    collect_action_calls(&playbook.steps).iter().any(|call| call.traits.only_affects_notifications)
 }
 
 /// The YAML nodes of all steps in a spec, including those inside loops.
@@ -207,7 +207,7 @@ fn unguarded_removal_steps(playbook: &Playbook) -> Vec<&str> {
         return Vec::new();
     }
     matching_step_names(&playbook.steps, |step, call| {
-        call.traits.is_final
+        call.traits.has_no_rollback
             && call.traits.changes == ChangeScope::Membership
             && step.when.is_none()
     })

@@ -24,7 +24,7 @@ impl<'i> DuplicateClusterIndex<'i> {
         for cluster in all {
             firsts.matches.entry(cluster.matches.to_string()).or_insert(cluster);
             // Skip StatefulSets: pods in different Kubernetes clusters can have the same DNS name.
-            for member in cluster.etcd.members.iter().filter(|_| cluster.hosting.is_none()) {
+            for member in cluster.etcd.members.iter().filter(|_| cluster.hosting_cluster.is_none()) {
                 firsts.clients.entry(&member.client).or_insert(cluster);
             }
         }
@@ -93,7 +93,7 @@ fn check_backup_location(cluster: &Cluster, etcd: &Node, sink: &mut DiagnosticSi
     let is_inside = dirs.any(|dir| cluster.etcd.backups.dir.starts_with(dir));
     // The directory may be inherited.
     let node = etcd.get("backups").and_then(|it| it.get("dir")).unwrap_or(etcd);
-    if is_inside && cluster.hosting.is_none() {
+    if is_inside && cluster.hosting_cluster.is_none() {
         let message = "the backups are inside a data directory and would be lost with it";
         sink.add_help(
             &codes::BACKUPS_WITH_DATA,

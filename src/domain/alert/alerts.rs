@@ -95,7 +95,7 @@ impl Alerts {
         owner: impl FnOnce(&Labels) -> OwnerId,
         request: ListRequest,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        self.upsert(batch, (incoming, request.delivers), owner, |alert, incoming, batch| {
+        self.upsert(batch, (incoming, request.counts_as_delivery), owner, |alert, incoming, batch| {
             alert.apply_listed(incoming, request, batch.at)
         })
     }

@@ -26,12 +26,10 @@ pub struct AlertBatch {
 #[derive(Clone, Copy, Debug)]
 pub struct ListRequest {
     /// When the list was requested, by the local clock. A resolve received since then takes precedence over the list.
-    #[deprecated(note = "RENAME requested_at")]
-    pub asked: Time,
+    pub requested_at: Time,
     /// Whether the listed alerts count as delivered and so may open incidents, because the cluster has no route to the
     /// webhook. Otherwise the list only updates their state.
-    #[deprecated(note = "RENAME counts_as_delivery")]
-    pub delivers: bool,
+    pub counts_as_delivery: bool,
 }
 
 impl AlertBatch {

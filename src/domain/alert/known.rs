@@ -164,13 +164,13 @@ impl Alert {
         now: Time,
     ) -> AlertArrival {
         let began_before_resolve = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
-        if !self.firing && began_before_resolve && self.changed_at >= request.asked {
+        if !self.firing && began_before_resolve && self.changed_at >= request.requested_at {
             return AlertArrival::OldNews(self.id);
         }
-        let changed = !self.listed || (request.delivers && !self.delivered);
+        let changed = !self.listed || (request.counts_as_delivery && !self.delivered);
         self.listed = true;
         // A firing that was ignored as stale still counts as delivered.
-        self.delivered |= request.delivers || self.has_ignored_firing;
+        self.delivered |= request.counts_as_delivery || self.has_ignored_firing;
         self.merge_incoming(incoming, changed, now)
     }
 

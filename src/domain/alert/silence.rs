@@ -35,15 +35,14 @@ pub struct KnownSilences {
     /// The labels of each member's Prometheus target. Empty if they were not read.
     pub targets: BTreeMap<MemberName, Labels>,
     /// When the silences were requested.
-    #[deprecated(note = "RENAME requested_at")]
-    pub asked: Time,
+    pub requested_at: Time,
 }
 
 impl KnownSilences {
     /// Whether an active silence matches the alert. False if the alert was received more than `GROUP_INTERVAL` after
     /// the silences were requested, because Alertmanager sends no silenced alerts, so the silences are outdated.
     pub(crate) fn cover(&self, alert: &Alert, now: Time) -> bool {
-        alert.seen_at.since(self.asked) <= GROUP_INTERVAL
+        alert.seen_at.since(self.requested_at) <= GROUP_INTERVAL
             && self
                 .silences
                 .iter()
@@ -66,8 +65,7 @@ pub enum SilenceReading {
 #[derive(Clone, Debug)]
 pub struct UnreadableSilences {
     /// When they were requested.
-    #[deprecated(note = "RENAME requested_at")]
-    pub asked: Time,
+    pub requested_at: Time,
     /// The error.
     pub why: String,
 }
@@ -78,20 +76,19 @@ pub(crate) struct FaultAlerts<'r> {
     /// The matchers of the signals that open the fault's incident.
     pub(crate) signals: Vec<&'r Matchers>,
     /// Whether the alert of each name describes this fault. For a missing name, that is unknown.
-    #[deprecated(note = "RENAME describes_fault")]
-    pub(crate) describes: BTreeMap<&'r str, bool>,
+    pub(crate) describes_fault: BTreeMap<&'r str, bool>,
 }
 
 impl FaultAlerts<'_> {
     /// Whether the alert is one of the signals', and is not known to describe another fault.
     pub(crate) fn includes(&self, labels: &Labels) -> bool {
-        self.describes.get(labels.get(ALERT_NAME)) != Some(&false)
+        self.describes_fault.get(labels.get(ALERT_NAME)) != Some(&false)
             && self.signals.iter().any(|signal| signal.matches(labels))
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
         let literal = self.signals.iter().flat_map(|signal| literal_names(signal));
-        literal.chain(self.describes.keys().copied())
+        literal.chain(self.describes_fault.keys().copied())
     }
 
     /// Whether a silence that allows the alert `name` is meant for this fault. It is if that alert describes the fault,
@@ -99,8 +96,8 @@ impl FaultAlerts<'_> {
     fn coverage_of_name(&self, name: &str, silence: &Matchers) -> Coverage {
         let are_all_names_known = self.signals.iter().all(|signal| allows_only_literal_names(signal));
         let mut unsilenced = self.names().filter(|other| !silence.allows(ALERT_NAME, other));
-        let is_unrelated = |other: &str| self.describes.get(other) == Some(&false);
-        match self.describes.get(name) {
+        let is_unrelated = |other: &str| self.describes_fault.get(other) == Some(&false);
+        match self.describes_fault.get(name) {
             Some(true) => Coverage::Yes,
             Some(false) if are_all_names_known && unsilenced.next().is_none() => Coverage::Yes,
             Some(false) => Coverage::No,
@@ -212,7 +209,7 @@ mod tests {
         let signal = r#"{alertname=~"etcdMembersDown|[eE]tcdNoLeader", pod=""}"#;
         let signal = Matchers::parse(signal).unwrap();
         let describes = [("etcdMembersDown", true), ("EtcdNoLeader", true)].into();
-        let fault = FaultAlerts { signals: vec![&signal], describes };
+        let fault = FaultAlerts { signals: vec![&signal], describes_fault: describes };
         for (matchers, expected) in [
             (r#"{alertname="etcdMembersDown"}"#, Coverage::Yes),
             (r#"{alertname=~"(Watchdog|EtcdNoLeader)"}"#, Coverage::Yes),
@@ -248,7 +245,7 @@ mod tests {
             let parse = |names| Matchers::parse(&format!("{{alertname=~{names:?}}}")).unwrap();
             let signal = parse(names);
             let describes = describes.iter().copied().collect();
-            let fault = FaultAlerts { signals: vec![&signal], describes };
+            let fault = FaultAlerts { signals: vec![&signal], describes_fault: describes };
             let coverage = Silence::new(parse(silenced), None, Time::MAX).covers(&fault, |_| None);
             assert_eq!(coverage, expected, "{fault:?} {silenced}");
         }

@@ -48,7 +48,7 @@ fn apply_alertmanager_list<const N: usize>(
     let mut delivery = AlertBatch::at(now);
     let mut folds = Vec::new();
     for incoming in listed {
-        let request = ListRequest { asked, delivers: false };
+        let request = ListRequest { requested_at: asked, counts_as_delivery: false };
         folds
             .push(alerts.observe_listed(&mut delivery, incoming, |_| TEST_OWNER, request).unwrap());
     }

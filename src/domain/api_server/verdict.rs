@@ -187,7 +187,7 @@ fn assess_server(
     let readiness_on_host = server
         .host
         .as_ref()
-        .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.answer.as_ref());
+        .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.readiness.as_ref());
     let (status, why) = match classify_server(server, is_host_reachable) {
         (ApiServerStatus::Gone | ApiServerStatus::Silent, _)
             if readiness_on_host.is_some_and(|reply| reply.failing.is_empty()) =>

@@ -78,7 +78,7 @@ impl CellDraft {
 
     /// The open runs that are not parked, the most important first.
     pub(super) fn active_run_ids(&self) -> Vec<RunId> {
-        let most_important = self.cell.state.open_run().map(|run| run.id);
+        let most_important = self.cell.state.most_important_open_run().map(|run| run.id);
         let mut ids: Vec<RunId> =
             self.cell.state.open_runs().filter(|run| run.is_active()).map(|run| run.id).collect();
         ids.sort_by_key(|id| Some(*id) != most_important);

@@ -89,8 +89,7 @@ pub struct EtcdProbeRequest {
     /// If set, Prometheus is queried for the highest revision in this period, which precedes an outage.
     pub outage: Option<(Time, Time)>,
     /// Whether to check the etcd tools on the hosts.
-    #[deprecated(note = "RENAME check_tools")]
-    pub tools: bool,
+    pub check_tools: bool,
     /// If set, the keys are hashed after a successful read.
     pub hashes: Option<HashRequest>,
 }
@@ -110,11 +109,9 @@ pub struct NodeProbeRequest {
     /// The unreachable nodes whose pods to list.
     pub pods: Vec<crate::base::id::NodeName>,
     /// Whether to list the node leases, which take megabytes with thousands of nodes.
-    #[deprecated(note = "RENAME list_leases")]
-    pub leases: bool,
+    pub list_leases: bool,
     /// Whether the previous probe was slow, which suggests that a target is unresponsive.
-    #[deprecated(note = "RENAME was_last_probe_slow")]
-    pub was_silent: bool,
+    pub was_last_probe_slow: bool,
 }
 
 /// Identifies one call of a run.

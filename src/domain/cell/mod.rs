@@ -189,13 +189,11 @@ pub struct ProbeState {
     /// How many consecutive probes have shown a reason to cancel the most important open run.
     pub cancel_streak: u32,
     /// Since when every probe has shown that the cluster has no quorum.
-    #[deprecated(note = "RENAME without_quorum_since")]
-    without_quorum: Option<Time>,
+    without_quorum_since: Option<Time>,
     /// When each current problem was first seen.
     onsets: problems::Onsets,
     /// Why the last probe returned no result, if so.
-    #[deprecated(note = "RENAME last_error")]
-    pub failed: Option<String>,
+    pub last_error: Option<String>,
     /// When the etcd probe in flight was requested.
     probe_requested_at: Option<Time>,
     /// Probes that began before this time used an old inventory entry, and are discarded.
@@ -209,8 +207,7 @@ pub struct ProbeState {
     /// Whether a query of the Alertmanager is in flight.
     is_fetching_alerts: bool,
     /// When the alerts are next fetched from the Alertmanager.
-    #[deprecated(note = "RENAME alert_fetch_due")]
-    reconcile_due: Time,
+    alert_fetch_due: Time,
     /// The last failure to read the silences, unless they have been read since.
     unreadable_silences: Option<UnreadableSilences>,
     /// Whether a comparison of the members' data after a rebuild is in flight.
@@ -220,8 +217,7 @@ pub struct ProbeState {
     /// The runs whose marks are being removed.
     runs_removing_marks: BTreeSet<RunId>,
     /// The attestations that a node is off, each until the run that it is for requests approval.
-    #[deprecated(note = "RENAME pending_off_attestations")]
-    attested_runs: BTreeMap<RunId, crate::base::attribution::Attribution>,
+    pending_off_attestations: BTreeMap<RunId, crate::base::attribution::Attribution>,
     /// The state of the preflight checks.
     pub preflight: PreflightState,
     /// The probe state of the API servers and nodes.
@@ -275,23 +271,23 @@ impl Cell {
             trust_before_change: None,
             early_probes_left: 0,
             cancel_streak: 0,
-            without_quorum: None,
+            without_quorum_since: None,
             onsets: problems::Onsets::default(),
-            failed: None,
+            last_error: None,
             probe_requested_at: None,
             inventory_changed_at: Time::default(),
             voters_changed_at: Time::default(),
             probe_due: now,
             full_due: now,
             is_fetching_alerts: false,
-            reconcile_due: now,
+            alert_fetch_due: now,
             unreadable_silences: None,
             last_hash_request: None,
             divergent: Box::default(),
             is_verifying_data: false,
             is_removing_files: false,
             runs_removing_marks: BTreeSet::new(),
-            attested_runs: BTreeMap::new(),
+            pending_off_attestations: BTreeMap::new(),
             preflight: PreflightState::default(),
             nodes: NodeProbeState::default(),
             power: PowerProbeState::default(),
@@ -378,10 +374,10 @@ impl Cell {
             },
             attested: &self.state.attested,
             doubts: &self.state.doubts.open,
-            built: self
+            rebuilt_cluster_id: self
                 .state
                 .control_plane_run()
-                .and_then(|run| run.built)
+                .and_then(|run| run.built_cluster_id)
                 .or_else(|| self.unprobed_rebuilt_cluster_id()),
         }
     }
@@ -390,7 +386,7 @@ impl Cell {
     /// such a cluster behind, and its revision may be lower than the last known one.
     fn unprobed_rebuilt_cluster_id(&self) -> Option<EtcdId> {
         let last_known = self.probes.last_known.as_deref()?;
-        let built = |loss: &LossRecord| self.state.runs.get(&loss.run)?.built;
+        let built = |loss: &LossRecord| self.state.runs.get(&loss.run)?.built_cluster_id;
         let last = self.state.rebuild_losses().filter_map(built).next_back();
         last.filter(|_| last_known.epoch.recoveries < self.state.recovery_count())
     }
@@ -402,7 +398,7 @@ impl Cell {
 
     /// The most important open run that is a repair, and is neither waiting for an operator nor queued.
     pub fn active_repair_run(&self) -> Option<&crate::run::state::Run> {
-        let mut runs = self.state.open_run().into_iter().chain(self.state.open_runs());
+        let mut runs = self.state.most_important_open_run().into_iter().chain(self.state.open_runs());
         runs.find(|run| {
             !run.waits_for_operator()
                 && !run.plan.is_routine()

@@ -26,7 +26,7 @@ impl ProbeState {
     /// Discards the probe results, including that of the probe in flight.
     fn discard_results(&mut self, now: Time) {
         self.inventory_changed_at = now;
-        (self.observation, self.tools, self.failed) = (None, None, None);
+        (self.observation, self.tools, self.last_error) = (None, None, None);
         self.foreign.clear();
         self.nodes.discard_results();
         self.power.discard_results();
@@ -46,7 +46,7 @@ impl ProbeState {
             let earlier_trust = self
                 .trust_before_change
                 .take()
-                .filter(|earlier_trust| earlier_trust.voters.began == last_known.voters.began);
+                .filter(|earlier_trust| earlier_trust.quorum_read.began == last_known.quorum_read.began);
             let mut earlier_trust = earlier_trust.unwrap_or_else(|| last_known.clone());
             Arc::make_mut(&mut earlier_trust)
                 .rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
@@ -83,7 +83,7 @@ fn has_topology_changed(old: &Cluster, new: &Cluster) -> bool {
 impl CellDraft {
     /// Handles configuration changes that were made while quorate was not running.
     pub(super) fn apply_offline_config_changes(&mut self) {
-        if !self.cell.setup.is_retired {
+        if !self.cell.setup.is_removed_from_inventory {
             let inventory = self.cell.inventory().clone();
             self.park_runs_after_inventory_change(|run| !run.plan.matches_inventory(&inventory));
         }
@@ -111,9 +111,9 @@ impl CellDraft {
         }
         let setup = &self.cell.setup;
         let is_same_inventory_entry = Arc::ptr_eq(&before.cluster, &setup.cluster);
-        if !is_same_inventory_entry || before.is_retired != setup.is_retired {
+        if !is_same_inventory_entry || before.is_removed_from_inventory != setup.is_removed_from_inventory {
             self.cell.probes.discard_results(self.now);
-            self.cell.probes.reconcile_due = self.now;
+            self.cell.probes.alert_fetch_due = self.now;
             self.cell.polls = QueryPolls::new_sync();
             self.cell.refresh_inventory();
             for id in self.active_run_ids() {
@@ -121,8 +121,8 @@ impl CellDraft {
             }
         }
         let setup = &self.cell.setup;
-        if !before.is_retired
-            && !setup.is_retired
+        if !before.is_removed_from_inventory
+            && !setup.is_removed_from_inventory
             && has_topology_changed(&before.cluster, &setup.cluster)
         {
             self.park_runs_after_inventory_change(|_| true);
@@ -186,7 +186,7 @@ impl CellDraft {
         for id in self.incident_handler().open_incident_ids() {
             let Some(incident) = self.incident(id) else { continue };
             let response = incident.subject.response.clone();
-            let why = if self.cell.setup.is_retired {
+            let why = if self.cell.setup.is_removed_from_inventory {
                 format!("Cluster {} is no longer in the inventory.", self.cell.name())
             } else if self.cell.response(response.as_str()).is_none() {
                 format!("The response {response} is no longer loaded.")

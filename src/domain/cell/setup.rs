@@ -27,8 +27,7 @@ pub struct CellConfig {
     /// Whether the journal lies in a data directory of the cluster.
     pub store_on_target: bool,
     /// Whether the cluster was removed from the inventory. No probe or run starts then.
-    #[deprecated(note = "RENAME is_removed_from_inventory")]
-    pub is_retired: bool,
+    pub is_removed_from_inventory: bool,
 }
 
 /// Renders a call as the exact commands that its target would run.

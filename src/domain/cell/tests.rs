@@ -59,7 +59,7 @@ pub(super) fn new_cell(change: impl FnOnce(&mut Cluster)) -> Cell {
         commands: Arc::new(EmptyCommandRenderer),
         probe_interval: Duration::from_secs(10),
         store_on_target: true,
-        is_retired: false,
+        is_removed_from_inventory: false,
     };
     Cell::new(Arc::new(setup), ClusterState::default(), None, 0, Time(0))
 }
@@ -108,7 +108,7 @@ fn attest(cell: &Cell, member: &str) -> (Cell, Result<CommandReply, OperatorComm
 fn probe_request_waits_for_next_probe() {
     let wanted = |effects: &[Effect]| {
         let probe = effects.iter().find_map(|effect| {
-            if let Effect::Look(wanted) = effect { Some(wanted.tools) } else { None }
+            if let Effect::Look(wanted) = effect { Some(wanted.check_tools) } else { None }
         });
         (probe, effects.iter().any(|effect| matches!(effect, Effect::Answer(7, Ok(_)))))
     };
@@ -179,7 +179,7 @@ fn manual_restore_is_trusted_after_attestation() {
 fn old_member_is_reported_after_election() {
     let (old, mut cell) = (EtcdId(0xbeef), probed_cell());
     let row = Arc::make_mut(cell.probes.last_known.as_mut().unwrap());
-    (row.replaced, row.is_rebuilt) = (Some(old), true);
+    (row.previous_cluster_id, row.is_rebuilt) = (Some(old), true);
     let with = |cluster| {
         empty_case()
             .with_member("m3", running_member(40).with_id(EtcdId(13)).with_cluster_id(cluster))
@@ -203,7 +203,7 @@ fn old_member_is_reported_after_election() {
 fn never_advises_stopping_unknown_cluster() {
     let (old, mut cell) = (EtcdId(0xbeef), probed_cell());
     let row = Arc::make_mut(cell.probes.last_known.as_mut().unwrap());
-    (row.replaced, row.is_rebuilt) = (Some(old), true);
+    (row.previous_cluster_id, row.is_rebuilt) = (Some(old), true);
     let (run, kind) = (RunId(uuid::Uuid::nil()), FollowUpKind::OldMembers);
     let cluster_id = quorum_read_of(&ALL_MEMBERS, 100).cluster_id;
     cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
@@ -263,7 +263,7 @@ fn check_manual_restore(restored: &VerdictCase, answered: &str, is_foreign: bool
     }
     let (cell, _) = apply_probe(&cell, restored, Time(NOW.0 + 1000));
     assert_eq!(cell.last_observation().unwrap().judgement.quorum, Quorum::Healthy);
-    assert_eq!(cell.probes.last_known.as_ref().unwrap().voters.revision, 40);
+    assert_eq!(cell.probes.last_known.as_ref().unwrap().quorum_read.revision, 40);
     assert!(cell.state.attested.is_empty(), "the words are over");
 }
 
@@ -279,7 +279,7 @@ fn shutdown_stores_latest_revision() {
     let (cell, _) = apply_probe(&probed_cell(), &healthy(120), at(0));
     let (cell, _) = apply_probe(&cell, &healthy(140), at(10));
     let step = cell.step(&[Input::Stopping], at(11));
-    assert_eq!(step.last_known.map(|row| row.highest), Some(140));
+    assert_eq!(step.last_known.map(|row| row.highest_revision), Some(140));
     assert!(step.next.step(&[Input::Stopping], at(12)).last_known.is_none(), "once is enough");
 }
 
@@ -325,7 +325,7 @@ fn rolled_back_majority_stays_untrusted() {
             apply_probe(&apply_probe(&probed_cell(), &led(first), later).0, &led(120), later);
         let found = &cell.last_observation().unwrap().judgement;
         assert_eq!(found.voters_current, is_believed, "{}", found.reason);
-        assert_eq!(found.members["m1"].replaced.is_none(), is_believed);
+        assert_eq!(found.members["m1"].data_replaced_reason.is_none(), is_believed);
     }
 }
 

@@ -35,8 +35,8 @@ pub struct ServiceObservation {
     /// The main process, if the service is running.
     pub process: Option<MainProcess>,
     /// Whether the service manager is starting or stopping the service.
-    #[deprecated(note = "RENAME is_starting_or_stopping")]
-    pub changes: bool,
+    #[serde(rename = "changes")]
+    pub is_starting_or_stopping: bool,
     /// Whether the process is stopped by a signal or blocked on disk I/O.
     pub hangs: bool,
     /// Whether the service is a static pod, which the kubelet starts.
@@ -49,8 +49,8 @@ pub struct ServiceObservation {
     #[serde(rename = "said")]
     pub log_lines: Vec<String>,
     /// An API server's `/readyz` response when probed from its own host. `None` if there was no response.
-    #[deprecated(note = "RENAME readiness")]
-    pub answer: Option<Readiness>,
+    #[serde(rename = "answer")]
+    pub readiness: Option<Readiness>,
 }
 
 /// The main process of a service.

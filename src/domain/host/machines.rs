@@ -61,7 +61,7 @@ impl BootRisk {
             (matches!(state.data, Some(DataState::Empty)), Self::Empty),
             (state.permanence.is_some_and(|how| how != Permanence::Attested), Self::DataLost),
             (state.forces.is_some(), Self::Forced),
-            (state.replaced.is_some(), Self::DataReplaced),
+            (state.data_replaced_reason.is_some(), Self::DataReplaced),
         ]
         .into_iter()
         .find_map(|(applies, risk)| applies.then_some(risk))
@@ -147,7 +147,7 @@ impl<'a> Machines<'a> {
         power: &Power,
         reported: Option<Uuid>,
     ) -> MappingTrust {
-        let entry = power.controller_entry();
+        let entry = power.controller_and_machine();
         if let Some(other) = self.other_host_with_entry(host, &entry) {
             return MappingTrust::Wrong(format!("{other} has the same controller entry, {entry}"));
         }
@@ -169,7 +169,7 @@ impl<'a> Machines<'a> {
                 MappingTrust::Wrong(power::describe_mismatch(reported, expected))
             }
             None if !power.is_verified
-                && !provider_id.is_some_and(|id| power.names_instance(id)) =>
+                && !provider_id.is_some_and(|id| power.targets_instance(id)) =>
             {
                 MappingTrust::Unidentified
             }
@@ -200,13 +200,12 @@ impl<'a> Machines<'a> {
         let of_nodes = nodes.filter_map(|(_, state)| state.host.as_ref());
         self.cluster.hosts.keys().chain(of_nodes).find(|other| {
             other.as_str() != host
-                && self.power_of(other.as_str()).is_some_and(|it| it.controller_entry() == entry)
+                && self.power_of(other.as_str()).is_some_and(|it| it.controller_and_machine() == entry)
         })
     }
 
     /// Why a host must stay off because of its etcd member, which could bring back data that the cluster has given up.
-    #[deprecated(note = "RENAME member_reason_to_stay_off")]
-    pub(crate) fn member_keeping_off(self, host: &str, etcd: &EtcdJudgement) -> Option<String> {
+    pub(crate) fn member_reason_to_stay_off(self, host: &str, etcd: &EtcdJudgement) -> Option<String> {
         let mut members = etcd.members.iter().filter(|(_, state)| state.host.as_str() == host);
         members.find_map(|(name, state)| {
             let lost = state.permanence.map(|_| "is permanently lost");
@@ -240,7 +239,7 @@ impl<'a> Machines<'a> {
     pub(crate) fn is_kept_off(self, host: &str, etcd: &EtcdJudgement) -> bool {
         let trust = self.power_of(host).map(|power| self.mapping_trust(host, &power, None));
         matches!(trust, Some(MappingTrust::Wrong(_)))
-            || self.member_keeping_off(host, etcd).is_some()
+            || self.member_reason_to_stay_off(host, etcd).is_some()
             || self.may_be_out_of_service(host)
             || self.is_under_maintenance(host)
     }

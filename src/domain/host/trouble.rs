@@ -68,7 +68,7 @@ pub fn diagnose_service(
     host: &HostObservation,
 ) -> Option<(ServiceFailureCause, String)> {
     let observed = host.services.get(service)?;
-    let readiness = observed.answer.as_ref().map(classify_readiness);
+    let readiness = observed.readiness.as_ref().map(classify_readiness);
     if matches!(&readiness, Some((ApiServerStatus::Ready, _))) {
         // The host's own `/readyz` probe does not verify the server's certificate, but real clients do.
         return detect_invalid_certificate(service, host)
@@ -153,7 +153,7 @@ fn detect_failed_dependency(
 ) -> Option<(ServiceFailureCause, String)> {
     let is_down = |name: &str| {
         let dependency = host.services.get(name);
-        dependency.is_some_and(|dependency| dependency.process.is_none() && !dependency.changes)
+        dependency.is_some_and(|dependency| dependency.process.is_none() && !dependency.is_starting_or_stopping)
     };
     let needs_runtime = observed.is_pod || service == KUBELET;
     if needs_runtime && is_down(RUNTIME) {
@@ -171,7 +171,7 @@ fn detect_failed_dependency(
 /// This runs after `detect_failed_dependency`, because the plugin is often a pod, which a failed runtime or kubelet
 /// would also break.
 fn detect_kms_failure(observed: &ServiceObservation) -> Option<(ServiceFailureCause, String)> {
-    let mut failing = observed.answer.as_ref()?.failing.iter();
+    let mut failing = observed.readiness.as_ref()?.failing.iter();
     let check = failing.find(|check| check.starts_with("kms-provider"))?;
     let text = format!(
         "the API server is running, but its KMS plugin fails ({check}); fix the plugin or the key service, because a \

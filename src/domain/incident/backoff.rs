@@ -81,8 +81,8 @@ pub struct Ledger {
     pub recent: Vec<Attempt>,
     /// The end of the last destructive attempt that no person approved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME last_automatic_destructive_at")]
-    pub last_automatic: Option<Time>,
+    #[serde(rename = "last_automatic")]
+    pub last_automatic_destructive_at: Option<Time>,
     /// Attempts that failed since the last success.
     pub failures: u32,
     /// The number of consecutive approval requests that were denied or expired.
@@ -107,7 +107,7 @@ impl Ledger {
             Outcome::Cancelled => {} // A cancelled attempt causes no backoff.
         }
         if attempt.destructive && !attempt.approved {
-            self.last_automatic = Some(attempt.at);
+            self.last_automatic_destructive_at = Some(attempt.at);
         }
         self.recent.push(attempt);
         if self.recent.len() > RECENT_ATTEMPTS_MAX {

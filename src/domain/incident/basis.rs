@@ -24,11 +24,11 @@ pub struct Basis {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
     /// How long `confirm` had held.
-    #[deprecated(note = "RENAME confirm_streak")]
-    pub held: StreakProgress,
+    #[serde(rename = "held")]
+    pub confirm_streak: StreakProgress,
     /// The result of the response that was loaded then.
-    #[deprecated(note = "RENAME decision")]
-    pub answer: ResponseDecision,
+    #[serde(rename = "answer")]
+    pub decision: ResponseDecision,
 }
 
 /// A response's own decision, ignoring pauses, other incidents and the playbook's guards.

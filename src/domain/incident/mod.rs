@@ -276,8 +276,8 @@ pub struct Incident {
     /// Its id.
     pub id: IncidentId,
     /// The positions of its records in the journal stream.
-    #[deprecated(note = "RENAME record_positions")]
-    pub places: Vec<u64>,
+    #[serde(rename = "places")]
+    pub record_positions: Vec<u64>,
     /// The incident's subject.
     pub subject: Subject,
     /// The alert that opened it.
@@ -301,8 +301,7 @@ pub struct Incident {
     /// The last `ask` or `escalate` decision, until its cause ends. It is not stored, because an open incident is
     /// always rebuilt from its records.
     #[serde(skip)]
-    #[deprecated(note = "RENAME open_ask_or_escalation")]
-    pub operator_call: Option<CurrentDecision>,
+    pub open_ask_or_escalation: Option<CurrentDecision>,
     /// Its last snooze, which may have ended. Like `operator_call`, it is not stored.
     #[serde(skip)]
     pub snooze: Option<Snooze>,
@@ -322,11 +321,11 @@ pub struct Incident {
     pub diagnostics: Vec<IncidentDiagnostic>,
     /// The playbooks that only `observe` mode kept from starting. Unlike the decision, they remain after a recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[deprecated(note = "RENAME skipped_in_observe_mode")]
-    pub observed_playbooks: Vec<PlaybookName>,
+    #[serde(rename = "observed_playbooks")]
+    pub skipped_in_observe_mode: Vec<PlaybookName>,
     /// The index of the next rung.
-    #[deprecated(note = "RENAME next_rung")]
-    pub rung: usize,
+    #[serde(rename = "rung")]
+    pub next_rung: usize,
     /// Its outcome and closing time, once it is closed.
     pub closed: Option<(IncidentOutcome, Time)>,
     /// Its events in journal order, up to [`TIMELINE_MAX`]. Empty in a summary.
@@ -345,8 +344,7 @@ pub struct Streaks {
     pub first_sample: Option<Time>,
     /// Whether an earlier rung of the ladder has been eligible in every sample since the last run ended. If so, nothing
     /// has changed since that rung was tried, and going back to it would not help.
-    #[deprecated(note = "RENAME earlier_rung_already_tried")]
-    pub is_tried: bool,
+    pub earlier_rung_already_tried: bool,
 }
 
 impl Streaks {
@@ -395,7 +393,7 @@ impl Incident {
         let IncidentEvent::IncidentOpened { subject, alert } = event else { return None };
         Some(Self {
             id,
-            places: Vec::new(),
+            record_positions: Vec::new(),
             subject: subject.clone(),
             alert: alert.clone(),
             opened_at: at,
@@ -404,15 +402,15 @@ impl Incident {
             quarantine: QuarantineState::No,
             cause: None,
             decision: None,
-            operator_call: None,
+            open_ask_or_escalation: None,
             snooze: None,
             is_retry_due: false,
             retried_at: None,
             milestones: IncidentMilestones::default(),
             runs: Vec::new(),
             diagnostics: Vec::new(),
-            observed_playbooks: Vec::new(),
-            rung: 0,
+            skipped_in_observe_mode: Vec::new(),
+            next_rung: 0,
             closed: None,
             timeline: vec![(at, opening_text(alert))],
         })
@@ -451,8 +449,8 @@ impl Incident {
                 link_text(*cause)
             }
             IncidentEvent::Decided { action, reason, text, until, verdict, playbook, basis: _ } => {
-                let new_playbook = playbook.as_ref().filter(|it| !self.observed_playbooks.contains(it));
-                self.observed_playbooks.extend(new_playbook.cloned());
+                let new_playbook = playbook.as_ref().filter(|it| !self.skipped_in_observe_mode.contains(it));
+                self.skipped_in_observe_mode.extend(new_playbook.cloned());
                 let (action, reason) = (action.clone(), reason.clone());
                 let text = text.clone();
                 let current = CurrentDecision { action, reason, text, until: *until, at };
@@ -460,7 +458,7 @@ impl Incident {
             }
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
-                (self.rung, self.is_retry_due) = (self.rung.max(rung + 1), false);
+                (self.next_rung, self.is_retry_due) = (self.next_rung.max(rung + 1), false);
                 format!("{} started: {playbook}", run.short())
             }
             IncidentEvent::RungEnded { run, outcome, is_last } => {
@@ -479,7 +477,7 @@ impl Incident {
             IncidentEvent::IncidentRetried { by, reason } => self.request_retry(by, reason, at),
             IncidentEvent::IncidentClosed { outcome, why } => {
                 self.closed = Some((*outcome, at));
-                self.operator_call = None;
+                self.open_ask_or_escalation = None;
                 self.quarantine = QuarantineState::No;
                 let why = why.as_ref().map_or(String::new(), |why| format!(": {why}"));
                 format!("closed: {}{why}", outcome.label())
@@ -494,7 +492,7 @@ impl Incident {
     /// the attempt.
     fn end_rung(&mut self, run: RunId, outcome: Outcome, is_last: bool) -> Option<String> {
         if is_last {
-            self.rung = 0;
+            self.next_rung = 0;
         }
         let entry = self.runs.iter_mut().find(|(id, ..)| *id == run);
         if entry.is_some_and(|(.., ended)| ended.replace(outcome).is_some()) {
@@ -530,8 +528,8 @@ impl Incident {
             None => format!("{action}: {text}"),
         };
 
-        let call = self.operator_call.take();
-        self.operator_call = operator_call::call_after_decision(call, &current, verdict);
+        let call = self.open_ask_or_escalation.take();
+        self.open_ask_or_escalation = operator_call::call_after_decision(call, &current, verdict);
         self.decision = Some(current);
         line
     }
@@ -557,7 +555,7 @@ impl Incident {
     pub fn to_summary(&self) -> Self {
         Self {
             id: self.id,
-            places: self.places.clone(),
+            record_positions: self.record_positions.clone(),
             subject: self.subject.clone(),
             alert: self.alert.clone(),
             opened_at: self.opened_at,
@@ -566,23 +564,22 @@ impl Incident {
             quarantine: self.quarantine,
             cause: self.cause,
             decision: self.decision.clone(),
-            operator_call: None,
+            open_ask_or_escalation: None,
             snooze: None,
             is_retry_due: false,
             retried_at: None,
             milestones: self.milestones.to_summary(),
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),
-            observed_playbooks: self.observed_playbooks.clone(),
-            rung: self.rung,
+            skipped_in_observe_mode: self.skipped_in_observe_mode.clone(),
+            next_rung: self.next_rung,
             closed: self.closed,
             timeline: Vec::new(),
         }
     }
 
     /// Whether the rung has `once`, and a run of its playbook has ended in this incident without being cancelled.
-    #[deprecated(note = "RENAME has_already_run_once_rung")]
-    pub(crate) fn has_used_up(&self, rung: &Rung) -> bool {
+    pub(crate) fn has_already_run_once_rung(&self, rung: &Rung) -> bool {
         rung.runs_once
             && self.runs.iter().any(|(_, playbook, outcome)| {
                 *playbook == rung.playbook && outcome.is_some_and(|it| it != Outcome::Cancelled)
@@ -609,14 +606,14 @@ impl Incident {
 
     /// Whether the current decision is to escalate to an operator.
     pub fn is_escalated(&self) -> bool {
-        let decision = self.operator_call.as_ref().or(self.decision.as_ref());
+        let decision = self.open_ask_or_escalation.as_ref().or(self.decision.as_ref());
         decision.is_some_and(|decision| decision.action == "escalate")
     }
 
     /// The reason that blocks a run, if waiting will not help and an operator must decide or supply something.
     pub fn operator_blocking_reason(&self) -> Option<reason::Reason> {
         use reason::Reason::{Capability, OwnStore, Version};
-        let asking = self.operator_call.as_ref().filter(|call| call.action == "ask");
+        let asking = self.open_ask_or_escalation.as_ref().filter(|call| call.action == "ask");
         let current = asking.or(self.decision.as_ref())?;
         let reason = reason::Reason::parse(current.reason.as_deref()?)?;
         (current.action == "ask" || [Capability, Version, OwnStore].contains(&reason))

@@ -31,7 +31,7 @@ impl Incident {
     /// Returns the line for the timeline.
     pub(super) fn start_snooze(&mut self, by: &str, reason: &str, until: Time) -> String {
         self.snooze = Some(Snooze { by: by.into(), reason: reason.into(), until });
-        (self.decision, self.operator_call, self.is_retry_due) = (None, None, false);
+        (self.decision, self.open_ask_or_escalation, self.is_retry_due) = (None, None, false);
         format!("snoozed by {by} until {}: {reason}", text::time(until))
     }
 

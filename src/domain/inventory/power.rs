@@ -91,8 +91,7 @@ pub struct FenceAgent {
 
 impl Power {
     /// Names the controller and the machine that it switches. Hosts with the same result share a machine.
-    #[deprecated(note = "RENAME controller_and_machine")]
-    pub fn controller_entry(&self) -> String {
+    pub fn controller_and_machine(&self) -> String {
         match &self.driver {
             PowerDriver::Redfish(Redfish { url, system: None, .. }) => url.clone(),
             PowerDriver::Redfish(Redfish { url, system: Some(system), .. }) => {
@@ -114,8 +113,7 @@ impl Power {
     }
 
     /// Whether a fence agent's `plug`, `port` or `uuid` is the last part of this provider ID. False for Redfish.
-    #[deprecated(note = "RENAME targets_instance")]
-    pub fn names_instance(&self, provider_id: &str) -> bool {
+    pub fn targets_instance(&self, provider_id: &str) -> bool {
         let PowerDriver::FenceAgent(agent) = &self.driver else { return false };
         let mut named = MACHINE_OPTIONS.iter().filter_map(|name| agent.options.get(*name));
         named.any(|name| provider_id_parts(provider_id).last() == Some(name.as_str()))
@@ -198,8 +196,8 @@ mod tests {
         let id = "aws:///eu-west-1a/i-0abc";
         let power = agent("/usr/sbin/fence_aws", INSTANCE_PLACEHOLDER).for_node("n1", Some(id));
         let power = power.unwrap();
-        assert_eq!(power.controller_entry(), "fence_aws region=eu-west-1a plug=i-0abc");
-        assert!(power.names_instance(id) && !power.names_instance("aws:///eu-west-1a/i-0def"));
+        assert_eq!(power.controller_and_machine(), "fence_aws region=eu-west-1a plug=i-0abc");
+        assert!(power.targets_instance(id) && !power.targets_instance("aws:///eu-west-1a/i-0def"));
         assert!(power.may_erase_disks());
     }
 

@@ -40,8 +40,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterState {
     /// The stream position of the next record to apply.
-    #[deprecated(note = "RENAME next_position")]
-    pub next: u64,
+    pub next_position: u64,
     /// Open and closed incidents by ID. IDs are time-ordered, so the oldest comes first.
     pub incidents: SharedMap<IncidentId, Incident>,
     /// Open and finished runs by ID, oldest first.
@@ -90,19 +89,19 @@ pub struct ClusterState {
 impl ClusterState {
     /// Applies one record. A record about an unknown incident, run or loss has no effect.
     pub fn apply(&mut self, record: &Record, at: Time) -> Result<(), Illegal> {
-        let position = self.next;
-        self.next += 1;
+        let position = self.next_position;
+        self.next_position += 1;
         match record {
             Record::Incident(record) => {
                 self.apply_incident_record(record, at);
                 if let Some(incident) = self.incidents.get_mut(&record.incident) {
-                    incident.places.push(position);
+                    incident.record_positions.push(position);
                 }
             }
             Record::Run(record) => {
                 self.apply_run_record(record, at)?;
                 if let Some(run) = self.runs.get_mut(&record.run) {
-                    run.places.push(position);
+                    run.record_positions.push(position);
                 }
             }
             Record::AttemptEnded(record) => {
@@ -205,17 +204,17 @@ impl ClusterState {
     }
 
     fn apply_health_change(&mut self, change: &ComponentHealthChange, at: Time) {
-        if let Some(before) = self.health.get(&change.part) {
-            let ended = UnhealthyPeriod::new(&change.part, before, at);
+        if let Some(before) = self.health.get(&change.component) {
+            let ended = UnhealthyPeriod::new(&change.component, before, at);
             Arc::make_mut(&mut self.health_history).push(ended);
         }
         let Some(verdict) = change.unhealthy.clone() else {
-            self.health.remove_mut(&change.part);
+            self.health.remove_mut(&change.component);
             return;
         };
-        let since = self.health.get(&change.part).map_or(at, |before| before.since);
+        let since = self.health.get(&change.component).map_or(at, |before| before.since);
         let changed = (since != at).then_some(at);
-        self.health.insert_mut(change.part.clone(), UnhealthyState { since, changed, current: verdict });
+        self.health.insert_mut(change.component.clone(), UnhealthyState { since, verdict_changed_at: changed, current: verdict });
     }
 
     /// Marks a subject as healthy. An empty ledger is dropped, because alert labels can create any number of subjects.
@@ -355,8 +354,8 @@ impl ClusterState {
         let incidents = incidents.iter().filter_map(|id| self.incidents.get(id));
         let runs = runs.iter().filter_map(|id| self.runs.get(id));
         let mut positions: Vec<u64> =
-            incidents.flat_map(|incident| &incident.places).copied().collect();
-        positions.extend(runs.flat_map(|run| &run.places));
+            incidents.flat_map(|incident| &incident.record_positions).copied().collect();
+        positions.extend(runs.flat_map(|run| &run.record_positions));
         positions
     }
 
@@ -369,8 +368,7 @@ impl ClusterState {
     ///
     /// A rebuild comes first, then the run that is changing the control plane, then those that may change it. Other runs
     /// follow, those that need an operator first. Among equals, the oldest wins.
-    #[deprecated(note = "RENAME most_important_open_run")]
-    pub fn open_run(&self) -> Option<&Run> {
+    pub fn most_important_open_run(&self) -> Option<&Run> {
         self.open_runs().min_by_key(|run| {
             let is_on_control_plane = run.plan.scope.includes_control_plane();
             (
@@ -385,7 +383,7 @@ impl ClusterState {
 
     /// The unfinished run that is changing etcd or an API server, or else one that may do so.
     pub fn control_plane_run(&self) -> Option<&Run> {
-        self.open_run().filter(|run| run.plan.scope.includes_control_plane())
+        self.most_important_open_run().filter(|run| run.plan.scope.includes_control_plane())
     }
 
     /// Incidents that are not closed.
@@ -430,6 +428,6 @@ impl ClusterState {
 
     /// The end of the last destructive run that ran without approval.
     pub fn last_automatic_destructive_run(&self) -> Option<Time> {
-        self.ledgers.values().filter_map(|ledger| ledger.last_automatic).max()
+        self.ledgers.values().filter_map(|ledger| ledger.last_automatic_destructive_at).max()
     }
 }

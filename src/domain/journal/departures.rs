@@ -58,8 +58,8 @@ impl Run {
 
     /// The IDs of the members that the run started to remove, in a step or in a cleanup entry.
     pub(crate) fn removed_members(&self) -> impl Iterator<Item = EtcdId> {
-        let steps = self.started_actions().filter(|(_, call, _)| call.traits.is_final);
-        let entries = self.entries.values().filter(|state| state.started);
+        let steps = self.started_actions().filter(|(_, call, _)| call.traits.has_no_rollback);
+        let entries = self.cleanup_entries.values().filter(|state| state.started);
         let removals = steps.map(|(.., state)| state).chain(entries);
         let earlier = self.removed_before_resume.iter().copied();
         removals.filter_map(|state| parse_id_field(&state.args)).chain(earlier)
@@ -70,10 +70,10 @@ impl Run {
         let mut names: BTreeSet<&str> = BTreeSet::new();
         let adds_or_removes_member = |call: &ActionCall| {
             adds_member(call)
-                || (call.traits.changes == ChangeScope::Membership && call.traits.is_final)
+                || (call.traits.changes == ChangeScope::Membership && call.traits.has_no_rollback)
         };
-        if self.built.is_some() && self.past_return.is_some() {
-            let survivor_choices = self.started_actions().filter(|(_, call, _)| call.traits.chooses);
+        if self.built_cluster_id.is_some() && self.point_of_no_return.is_some() {
+            let survivor_choices = self.started_actions().filter(|(_, call, _)| call.traits.selects_survivor);
             let others = survivor_choices.filter_map(|(.., state)| state.output()?["others"].as_array());
             names.extend(others.flatten().filter_map(Json::as_str));
         } else if self.started_actions().any(|(_, call, _)| adds_or_removes_member(call)) {

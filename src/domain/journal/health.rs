@@ -32,8 +32,8 @@ pub struct UnhealthyVerdict {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentHealthChange {
     /// The component that changed.
-    #[deprecated(note = "RENAME component")]
-    pub part: ClusterComponent,
+    #[serde(rename = "part")]
+    pub component: ClusterComponent,
     /// The new verdict. `None` if the component recovered or no longer exists.
     #[serde(rename = "ill", default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<UnhealthyVerdict>,
@@ -53,8 +53,8 @@ pub struct UnhealthyState {
     pub since: Time,
     /// When the verdict last changed, if it has changed since `since`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME verdict_changed_at")]
-    pub changed: Option<Time>,
+    #[serde(rename = "changed")]
+    pub verdict_changed_at: Option<Time>,
     /// The last recorded verdict.
     #[serde(rename = "is")]
     pub current: UnhealthyVerdict,

@@ -15,8 +15,8 @@ const PERIODS_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnhealthyPeriod {
     /// The component.
-    #[deprecated(note = "RENAME component")]
-    pub part: ClusterComponent,
+    #[serde(rename = "part")]
+    pub component: ClusterComponent,
     /// The name of the verdict, such as `degraded`.
     pub verdict: String,
     /// When the verdict was recorded.
@@ -28,12 +28,12 @@ pub struct UnhealthyPeriod {
 impl UnhealthyPeriod {
     /// The period of a component's current verdict, up to `until`.
     pub fn new(part: &ClusterComponent, state: &UnhealthyState, until: Time) -> Self {
-        let from = state.changed.unwrap_or(state.since);
-        Self { part: part.clone(), verdict: state.current.verdict.clone(), from, until }
+        let from = state.verdict_changed_at.unwrap_or(state.since);
+        Self { component: part.clone(), verdict: state.current.verdict.clone(), from, until }
     }
 
     fn is_of_node(&self) -> bool {
-        matches!(self.part, ClusterComponent::Node(_))
+        matches!(self.component, ClusterComponent::Node(_))
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     fn record(state: &mut ClusterState, part: ClusterComponent, verdict: Option<&str>, at: i64) {
         let unhealthy =
             verdict.map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() });
-        let changes = vec![ComponentHealthChange { part, unhealthy }];
+        let changes = vec![ComponentHealthChange { component: part, unhealthy }];
         state.apply(&Record::HealthChanged(HealthChanged { changes }), Time(at)).unwrap();
     }
 
@@ -108,7 +108,7 @@ mod tests {
         }
         let history = &state.health_history;
         assert_eq!(history.periods.len(), PERIODS_MAX + 1);
-        assert_eq!(history.periods[0].part, ClusterComponent::Etcd);
+        assert_eq!(history.periods[0].component, ClusterComponent::Etcd);
         assert_eq!((history.incomplete_until, history.periods[1].from), (Some(Time(11)), Time(12)));
     }
 }

@@ -89,17 +89,17 @@ mod tests {
     /// Applies a health record at the time that equals its position.
     fn apply_changes(state: &mut ClusterState, verdicts: &[(&str, Option<&str>)]) {
         let changes = verdicts.iter().map(|&(node, verdict)| ComponentHealthChange {
-            part: ClusterComponent::Node(node.into()),
+            component: ClusterComponent::Node(node.into()),
             unhealthy: verdict
                 .map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() }),
         });
         let record = Record::HealthChanged(HealthChanged { changes: changes.collect() });
-        state.apply(&record, Time(state.next.cast_signed())).unwrap();
+        state.apply(&record, Time(state.next_position.cast_signed())).unwrap();
     }
 
     fn replay_from(first: usize) -> ClusterState {
         let mut state = ClusterState::default();
-        state.next = first as u64;
+        state.next_position = first as u64;
         for verdicts in &HISTORY[first..] {
             apply_changes(&mut state, verdicts);
         }
@@ -109,12 +109,12 @@ mod tests {
     #[test]
     fn current_fault_keeps_its_records() {
         let state = replay_from(0);
-        assert_eq!(state.last_expired_health_record(Time::MAX, state.next), Some(2));
+        assert_eq!(state.last_expired_health_record(Time::MAX, state.next_position), Some(2));
         let mut pruned = state.clone();
         assert!(state.pruned_health_positions(&pruned).is_empty());
         pruned.prune_health_records(2);
         assert_eq!(state.pruned_health_positions(&pruned), [0, 1, 2]);
-        assert_eq!(pruned.last_expired_health_record(Time::MAX, state.next), None);
+        assert_eq!(pruned.last_expired_health_record(Time::MAX, state.next_position), None);
         // A deletion can be interrupted after any record.
         for first in 1..=3 {
             assert_eq!(replay_from(first).health, state.health, "{first}");
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn recent_and_uncovered_records_are_kept() {
         let state = replay_from(0);
-        assert_eq!(state.last_expired_health_record(Time(2), state.next), Some(1));
+        assert_eq!(state.last_expired_health_record(Time(2), state.next_position), Some(1));
         assert_eq!(state.last_expired_health_record(Time::MAX, 1), Some(0));
     }
 

@@ -130,11 +130,11 @@ pub struct RetainedRunFiles {
     #[serde(rename = "worth")]
     pub class: RetentionClass,
     /// The requester and reason of the last removal request.
-    #[deprecated(note = "RENAME removal_request")]
-    pub ordered: Option<(String, String)>,
+    #[serde(rename = "ordered")]
+    pub removal_request: Option<(String, String)>,
     /// When and why that removal stopped, if it did not finish.
-    #[deprecated(note = "RENAME removal_stopped")]
-    pub stopped: Option<(Time, String)>,
+    #[serde(rename = "stopped")]
+    pub removal_stopped: Option<(Time, String)>,
 }
 
 impl RetainedRunFiles {
@@ -147,17 +147,17 @@ impl RetainedRunFiles {
         let before = before.cloned();
         Some(match event.clone() {
             RetainedFilesEvent::Noted { members, class } => {
-                Self { members, class, ordered: None, stopped: None }
+                Self { members, class, removal_request: None, removal_stopped: None }
             }
             RetainedFilesEvent::Ordered { by, reason } => {
-                Self { ordered: Some((by, reason)), stopped: None, ..before? }
+                Self { removal_request: Some((by, reason)), removal_stopped: None, ..before? }
             }
             RetainedFilesEvent::Removed { member, .. } => {
                 let mut files = before?;
                 files.members.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
                 files
             }
-            RetainedFilesEvent::Stopped { why } => Self { stopped: Some((at, why)), ..before? },
+            RetainedFilesEvent::Stopped { why } => Self { removal_stopped: Some((at, why)), ..before? },
         })
     }
 
@@ -173,6 +173,6 @@ impl RetainedRunFiles {
 
     /// Whether a removal is requested and has neither finished nor stopped.
     pub fn is_removal_pending(&self) -> bool {
-        self.ordered.is_some() && self.stopped.is_none() && self.has_remaining_files()
+        self.removal_request.is_some() && self.removal_stopped.is_none() && self.has_remaining_files()
     }
 }

@@ -46,7 +46,7 @@ fn recover_run_fields(event: &mut RunEvent) {
     let attribution = |by: &str, reason: &str| Attribution { by: by.into(), reason: reason.into() };
     if let RunEvent::RunStarted { plan, by, .. } = event
         && let Some((by, rest)) = by.split_once(" (manual run")
-        && let Some(settings) = &mut Arc::make_mut(plan).ordered
+        && let Some(settings) = &mut Arc::make_mut(plan).manual_or_scheduled
     {
         settings.attribution = rest.split_once(": ").map(|(_, reason)| attribution(by, reason));
     } else if let RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, abandoned, .. } =

@@ -59,8 +59,8 @@ pub struct PlaybookRunHistory {
     #[serde(rename = "figures")]
     pub measurements: RunMeasurements,
     /// The name of the step at which the last run failed.
-    #[deprecated(note = "RENAME failed_step")]
-    pub failed_at: Option<String>,
+    #[serde(rename = "failed_at")]
+    pub failed_step: Option<String>,
     /// The newest backup, if its upload has yet to succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_upload: Option<PendingUpload>,
@@ -77,16 +77,16 @@ impl PlaybookRunHistory {
                     Some(upload) => (Some(run_start(upload.backup)), upload.measurements),
                     None => (Some(run.started_at), run_measurements(run)),
                 };
-                (self.failed_at, self.pending_upload) = (None, None);
+                (self.failed_step, self.pending_upload) = (None, None);
             }
             Outcome::Cancelled => {} // A cancelled run is not a failure.
             Outcome::Failed | Outcome::Undone | Outcome::Parked => {
-                let broken = run.steps.iter().filter(|(_, state)| state.stage.is_broken());
+                let broken = run.steps.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
                 // Report the latest failed step, preferring one whose action started. If an `expect` step failed
                 // because an action did, this picks the action, which is more informative.
                 let last = broken.max_by_key(|(_, state)| (state.started, state.at, state.order));
                 let step = last.and_then(|(path, _)| run.plan.step(path));
-                self.failed_at = Some(step.map_or("verify", |step| &step.name).to_owned());
+                self.failed_step = Some(step.map_or("verify", |step| &step.name).to_owned());
                 self.record_failed_uploads(run);
             }
         }
@@ -95,7 +95,7 @@ impl PlaybookRunHistory {
     fn record_failed_uploads(&mut self, run: &Run) {
         let failed = run.steps.iter().filter_map(|(path, state)| {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-            let StepStatus::Failed { failure, .. } = &state.stage else { return None };
+            let StepStatus::Failed { failure, .. } = &state.status else { return None };
             let member = state.args["member"]
                 .as_str()
                 .filter(|_| call.traits.backup_role == Some(BackupRole::Upload))?;
@@ -142,14 +142,14 @@ impl PlaybookRunHistory {
 
 /// The upload that a run was started to retry. `None` if its playbook took a new backup all the same.
 fn retried_upload(run: &Run) -> Option<&PendingUpload> {
-    let upload = run.plan.ordered.as_ref()?.pending_upload.as_ref();
+    let upload = run.plan.manual_or_scheduled.as_ref()?.pending_upload.as_ref();
     upload.filter(|_| run_measurements(run).backup_bytes.is_none())
 }
 
 fn run_measurements(run: &Run) -> RunMeasurements {
     let measured = run.steps.iter().filter_map(|(path, state)| {
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-        RunMeasurements::deserialize(state.output().filter(|_| call.traits.measures)?).ok()
+        RunMeasurements::deserialize(state.output().filter(|_| call.traits.has_measurements)?).ok()
     });
     measured.fold(RunMeasurements::default(), |all, one| RunMeasurements {
         backup_bytes: all.backup_bytes.max(one.backup_bytes),
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(good.next_due_time(every, None), at(360));
         assert!(good.next_due_time(every, Some(at(100))) < at(100));
         let failed =
-            PlaybookRunHistory { ended_at: at(361), failed_at: Some("save".into()), ..good };
+            PlaybookRunHistory { ended_at: at(361), failed_step: Some("save".into()), ..good };
         assert_eq!(failed.next_due_time(every, None), at(376));
         assert_eq!(failed.next_due_time(every, Some(at(100))), at(376));
     }

@@ -50,8 +50,8 @@ pub struct Snapshot {
     /// The time of the last record that the snapshot covers.
     pub at: Time,
     /// The sorted positions of the records that must still be replayed, for incidents and runs that are not final.
-    #[deprecated(note = "RENAME replay_positions")]
-    pub open: Vec<u64>,
+    #[serde(rename = "open")]
+    pub replay_positions: Vec<u64>,
     incidents: Vec<Incident>,
     runs: Vec<Summary>,
     ledgers: Vec<(Subject, Ledger)>,
@@ -66,8 +66,8 @@ pub struct Snapshot {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[deprecated(note = "RENAME retained_files")]
-    kept: Vec<(RunId, RetainedRunFiles)>,
+    #[serde(rename = "kept")]
+    retained_files: Vec<(RunId, RetainedRunFiles)>,
     #[serde(default, skip_serializing_if = "Disruptions::is_empty")]
     disruptions: Disruptions,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -117,13 +117,13 @@ impl Snapshot {
         let (final_runs, open_runs): (Vec<&Run>, Vec<_>) =
             state.runs.values().partition(|run| state.is_run_final(run));
         let mut positions: Vec<u64> =
-            open.iter().flat_map(|incident| &incident.places).copied().collect();
-        positions.extend(open_runs.iter().flat_map(|run| &run.places));
+            open.iter().flat_map(|incident| &incident.record_positions).copied().collect();
+        positions.extend(open_runs.iter().flat_map(|run| &run.record_positions));
         positions.sort_unstable();
         Self {
             ver: SNAPSHOT_VERSION,
             at,
-            open: positions,
+            replay_positions: positions,
             incidents: final_incidents.into_iter().map(Incident::to_summary).collect(),
             runs: final_runs.into_iter().map(Summary::from).collect(),
             ledgers: state.ledgers.iter().map(|(subject, ledger)| (subject.clone(), ledger.clone())).collect(),
@@ -138,7 +138,7 @@ impl Snapshot {
                 .map(|(component, unhealthy)| (component.clone(), unhealthy.clone()))
                 .collect(),
             routines: state.routines.clone(),
-            kept: state.retained_files.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
+            retained_files: state.retained_files.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
             disruptions: (*state.disruptions).clone(),
             power_mappings: (*state.power_mappings).clone(),
             boot_risks: (*state.boot_risks).clone(),
@@ -213,12 +213,12 @@ impl Snapshot {
         };
         state.doubts = self.doubts.into();
         state.routines = self.routines;
-        state.retained_files = self.kept.into_iter().collect();
+        state.retained_files = self.retained_files.into_iter().collect();
         state.disruptions = self.disruptions.into();
         state.power_mappings = self.power_mappings.into();
         state.boot_risks = self.boot_risks.into();
         state.discovered = self.discovered.unwrap_or_default().into();
-        state.next = next_position;
+        state.next_position = next_position;
         state.rebuild_closed_index();
         state
     }

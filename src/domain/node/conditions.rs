@@ -32,8 +32,7 @@ pub const DEFAULT_REMEDIES: &[(&str, Remedy)] = &[
 
 /// Whether a condition is, by default, a problem when its status is `True`. Those of EKS's node monitoring agent are
 /// problems when it is `False`.
-#[deprecated(note = "RENAME is_problem_when_true_by_default")]
-pub fn bad_status(name: &str) -> bool {
+pub fn is_problem_when_true_by_default(name: &str) -> bool {
     !(name.ends_with("Ready") && DEFAULT_REMEDIES.iter().any(|(known, _)| *known == name))
 }
 
@@ -43,8 +42,7 @@ pub struct NodeCondition {
     /// The condition's type, such as `DiskPressure`.
     pub name: Arc<str>,
     /// Whether the status is `True`. `None` is `Unknown`.
-    #[deprecated(note = "RENAME is_true")]
-    pub holds: Option<bool>,
+    pub is_true: Option<bool>,
     /// The machine-readable reason.
     pub reason: Arc<str>,
     /// When the status last changed, by the clock of whoever reported it.
@@ -54,7 +52,7 @@ pub struct NodeCondition {
 impl NodeCondition {
     /// The status as Kubernetes writes it.
     pub fn status(&self) -> &'static str {
-        self.holds.map_or("Unknown", |is_true| if is_true { "True" } else { "False" })
+        self.is_true.map_or("Unknown", |is_true| if is_true { "True" } else { "False" })
     }
 }
 
@@ -101,7 +99,7 @@ pub struct NodeProblem {
 impl ConditionTable {
     /// The node's problems, the most serious first.
     pub fn problems_of(&self, node: &Node, is_flapping: bool) -> Vec<NodeProblem> {
-        let reported = node.conditions.iter().filter_map(|one| Some((&*one.name, one.holds?)));
+        let reported = node.conditions.iter().filter_map(|one| Some((&*one.name, one.is_true?)));
         let all = reported.chain(is_flapping.then_some((FLAPPING, true)));
         let mut problems: Vec<_> = all
             .filter_map(|(name, is_true)| {
@@ -116,7 +114,7 @@ impl ConditionTable {
     fn remedy(&self, name: &str, is_true: bool) -> Option<Remedy> {
         let default = || {
             let (_, remedy) = DEFAULT_REMEDIES.iter().find(|(known, _)| *known == name)?;
-            Some((bad_status(name), *remedy))
+            Some((is_problem_when_true_by_default(name), *remedy))
         };
         let (is_problem_when_true, remedy) = self.0.get(name).copied().or_else(default)?;
         (is_problem_when_true == is_true).then_some(remedy)
@@ -131,7 +129,7 @@ mod tests {
     fn problems(table: &ConditionTable, conditions: &[(&str, Option<bool>)]) -> Vec<String> {
         let conditions = conditions.iter().map(|(name, holds)| NodeCondition {
             name: (*name).into(),
-            holds: *holds,
+            is_true: *holds,
             reason: "".into(),
             since: None,
         });

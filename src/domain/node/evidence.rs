@@ -36,8 +36,7 @@ pub struct Node {
     /// The node's availability zone.
     pub zone: Option<Arc<str>>,
     /// The ID of the machine that the node runs on.
-    #[deprecated(note = "RENAME machine_id")]
-    pub machine: Option<Uuid>,
+    pub machine_id: Option<Uuid>,
     /// The system UUID that the machine's firmware reports.
     pub system_uuid: Option<Uuid>,
     /// The kernel's boot ID, which changes at every boot.
@@ -47,16 +46,14 @@ pub struct Node {
     /// Its addresses and host names, internal IP addresses first.
     pub addresses: Vec<Arc<str>>,
     /// The annotations that show another controller working on the node (see [`others`](super::others)).
-    #[deprecated(note = "RENAME controller_annotations")]
-    pub marks: Vec<(Arc<str>, Arc<str>)>,
+    pub controller_annotations: Vec<(Arc<str>, Arc<str>)>,
 }
 
 /// A node's `Ready` condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeReadyCondition {
     /// Whether the status is `True`. `None` is `Unknown`: the node controller has not heard from the kubelet.
-    #[deprecated(note = "RENAME is_true")]
-    pub holds: Option<bool>,
+    pub is_true: Option<bool>,
     /// The machine-readable reason, such as `KubeletNotReady`.
     pub reason: Arc<str>,
     /// The human-readable message.
@@ -85,8 +82,7 @@ pub struct Lease {
     pub node: NodeName,
     /// A digest of the last renewal time. That time comes from the node's clock, so it is only compared for equality
     /// with earlier values.
-    #[deprecated(note = "RENAME renewal_digest")]
-    pub renewed: i64,
+    pub renewal_digest: i64,
     /// The lease duration.
     pub duration: Duration,
 }

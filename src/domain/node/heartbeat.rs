@@ -53,7 +53,7 @@ impl Heartbeats {
         self.clear_if_stale(began);
         let before = std::mem::take(&mut self.renewals);
         let heartbeats = leases.iter().map(|lease| {
-            let Lease { renewed, duration, .. } = *lease;
+            let Lease { renewal_digest: renewed, duration, .. } = *lease;
             let renewal = match before.get(&lease.node) {
                 Some(before) if before.renewed == renewed => {
                     LeaseRenewals { duration, ..*before }
@@ -117,7 +117,7 @@ mod tests {
             let at = Time(1_800_000_000_000).after(Duration::from_secs(*at));
             let duration = Duration::from_secs(40);
             heartbeats.record_leases(
-                &[Lease { node: "n1".into(), renewed: *renewed, duration }],
+                &[Lease { node: "n1".into(), renewal_digest: *renewed, duration }],
                 at,
                 at,
             );
@@ -148,7 +148,7 @@ mod tests {
     fn two_renewals_date_from_preceding_probe() {
         let mut heartbeats = Heartbeats::default();
         let mut hear = |at: i64, renewed| {
-            let lease = Lease { node: "n1".into(), renewed, duration: Duration::from_secs(40) };
+            let lease = Lease { node: "n1".into(), renewal_digest: renewed, duration: Duration::from_secs(40) };
             heartbeats.record_leases(&[lease], Time(at), Time(at + 1));
             heartbeats.renewed_twice_since(&"n1".into()).map(|at| at.0)
         };
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn forget_clears_stale_lease_history() {
         let mut heartbeats = Heartbeats::default();
-        let lease = Lease { node: "n1".into(), renewed: 1, duration: Duration::from_secs(4) };
+        let lease = Lease { node: "n1".into(), renewal_digest: 1, duration: Duration::from_secs(4) };
         heartbeats.record_leases(std::slice::from_ref(&lease), Time(0), Time(0));
         heartbeats.record_leases(std::slice::from_ref(&lease), Time(9_000), Time(9_000));
         assert_eq!(

@@ -26,7 +26,7 @@ pub fn match_nodes_to_hosts<'a>(
     );
     let host_by_address = index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
     let node_by_machine_id =
-        index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine?, name))));
+        index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine_id?, name))));
     // Match by an address only if exactly one node has it: a machine that rejoined under a new name shares its address
     // with its old node object.
     let pairs = nodes
@@ -36,7 +36,7 @@ pub fn match_nodes_to_hosts<'a>(
     let by_machine = |name: &NodeName| {
         let machine = nodes
             .get(name)?
-            .machine
+            .machine_id
             .filter(|machine| node_by_machine_id.get(machine) == Some(&Some(name)));
         *host_by_machine_id.get(&machine?)?
     };
@@ -50,7 +50,7 @@ pub fn match_nodes_to_hosts<'a>(
     let mut found: BTreeMap<NodeName, HostName> = found.collect();
     // A kubelet can report any address. If several nodes map to one host, keep only a match by machine ID.
     let claimed_hosts = nodes.iter().filter_map(|(name, node)| {
-        let host = found.get(name).or_else(|| *host_by_machine_id.get(&node.machine?)?)?;
+        let host = found.get(name).or_else(|| *host_by_machine_id.get(&node.machine_id?)?)?;
         Some((host.clone(), ()))
     });
     let claimed_hosts = index_unique(claimed_hosts);
@@ -85,7 +85,7 @@ mod tests {
         let node = |machine: Option<u128>, addresses: &[&str]| {
             let addresses = addresses.iter().map(|address| Arc::from(*address)).collect();
             Arc::new(super::super::evidence::Node {
-                machine: machine.map(Uuid::from_u128),
+                machine_id: machine.map(Uuid::from_u128),
                 addresses,
                 ..ready_node()
             })
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn prefers_machine_then_provider_then_address() {
         let node = super::super::evidence::Node {
-            machine: Some(Uuid::from_u128(1)),
+            machine_id: Some(Uuid::from_u128(1)),
             provider_id: Some("lab://n1".into()),
             addresses: vec!["10.0.0.1".into()],
             ..ready_node()

@@ -201,10 +201,9 @@ impl NodeState {
     }
 
     /// Whether the kubelet has stopped reporting, even if the node is excluded from repairs.
-    #[deprecated(note = "RENAME is_kubelet_unresponsive")]
-    pub(crate) fn is_silent(&self) -> bool {
+    pub(crate) fn is_kubelet_unresponsive(&self) -> bool {
         let has_stopped_reporting = || {
-            let has_status = self.node.ready.as_ref().is_some_and(|ready| ready.holds.is_some());
+            let has_status = self.node.ready.as_ref().is_some_and(|ready| ready.is_true.is_some());
             self.lease_fresh.map_or(!has_status, |is_fresh| !is_fresh)
         };
         self.verdict == NodeVerdict::Unreachable
@@ -349,7 +348,7 @@ pub(crate) fn judge(
 /// When a graceful shutdown was first reported. It must be remembered, because the node controller replaces the
 /// kubelet's message within a minute.
 fn shutdown_time(node: &Node, before: Option<Time>, now: Time) -> Option<Time> {
-    let ready = node.ready.as_ref().filter(|ready| ready.holds != Some(true))?;
+    let ready = node.ready.as_ref().filter(|ready| ready.is_true != Some(true))?;
     before.or(ready.message.contains("node is shutting down").then_some(now))
 }
 
@@ -361,7 +360,7 @@ fn assess_node(
     inputs: &NodeVerdictInputs<'_>,
 ) -> (NodeVerdict, NodeVerdictReason) {
     let ready = node.ready.as_ref();
-    let is_ready = ready.and_then(|ready| ready.holds);
+    let is_ready = ready.and_then(|ready| ready.is_true);
     let (verdict, why) = match (lease_state, is_ready) {
         (NodeLeaseState::Unheard, _) if !inputs.is_settled => {
             return (NodeVerdict::Unknown, NodeVerdictReason::Settles);

@@ -200,33 +200,26 @@ pub struct ActionSpec {
     /// The name of an argument with which a call can declare what it changes. Its value is one of
     /// [`ChangeScope::DECLARABLE_LABELS`]. For such an action, `changes` is the worst case, used if a call declares
     /// nothing.
-    #[deprecated(note = "RENAME changes_argument")]
-    pub changes_by: Option<&'static str>,
+    pub changes_by: Option<&'static changes_argument>,
     /// The name of the argument that holds a Prometheus query. Its values are escaped, and `verify.query` calls this
     /// action.
-    #[deprecated(note = "RENAME promql_argument")]
-    pub promql_in: Option<&'static str>,
+    pub promql_in: Option<&'static promql_argument>,
     /// Whether the action cannot be rolled back. As a step, it must be at or after the point of no return. It is
     /// unrestricted in `undo` and `finally`.
-    #[deprecated(note = "RENAME has_no_rollback")]
-    pub is_final: bool,
+    pub has_no_rollback: bool,
     /// How a resumed run handles an interrupted call.
     pub on_resume: OnResume,
     /// The action that rolls this one back, for the reference page and the check of `undo` entries.
     pub undo: Option<&'static str>,
     /// Whether the action takes its member out of service. From the start of the step, verdicts use the member's
     /// readings from before the step, so that the run's own change does not count as a fault.
-    #[deprecated(note = "RENAME takes_member_out_of_service")]
-    pub quiesces: bool,
+    pub takes_member_out_of_service: bool,
     /// Whether the action starts its member. Once it completes, verdicts use the member's live readings again.
-    #[deprecated(note = "RENAME returns_member_to_service")]
-    pub releases: bool,
+    pub returns_member_to_service: bool,
     /// Whether a call with an unknown outcome is safe to repeat, except during a rollback.
-    #[deprecated(note = "RENAME is_safe_to_repeat")]
-    pub repeats: bool,
+    pub is_safe_to_repeat: bool,
     /// Whether the action builds a new cluster, whose ID is in its output.
-    #[deprecated(note = "RENAME builds_cluster")]
-    pub builds: bool,
+    pub builds_cluster: bool,
     /// Whether the action promotes the learner named by its `id` argument.
     pub promotes: bool,
     /// Whether the action stops, masks or moves a member that may be serving. It then needs an earlier `approve` step.
@@ -236,33 +229,26 @@ pub struct ActionSpec {
     pub stateless: bool,
     /// Whether the action chooses the survivor, the member whose data a rebuild keeps. It receives the earlier
     /// observations, and its output is a [`SurvivorChoice`](super::output::SurvivorChoice).
-    #[deprecated(note = "RENAME selects_survivor")]
-    pub chooses: bool,
+    pub selects_survivor: bool,
     /// Whether the action supplies a backup instead of a survivor, so that its playbook needs no survivor.
-    #[deprecated(note = "RENAME supplies_backup")]
-    pub replaces_survivor: bool,
+    pub supplies_backup: bool,
     /// Whether the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
-    #[deprecated(note = "RENAME has_measurements")]
-    pub measures: bool,
+    pub has_measurements: bool,
     /// What the action does with backups. If set, the executor tells it which ones must stay.
     pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
-    #[deprecated(note = "RENAME data_size_field")]
-    pub size_in: Option<&'static str>,
+    pub size_in: Option<&'static data_size_field>,
     /// The output field whose text expressions can read as JSON, in `output.json`.
-    #[deprecated(note = "RENAME json_field")]
-    pub json_in: Option<&'static str>,
+    pub json_in: Option<&'static json_field>,
     /// Whether the action verifies that all members hold the same data.
     pub verifies_data: bool,
     /// Whether an operator must review the action. A playbook that calls it requests approval in every mode.
-    #[deprecated(note = "RENAME requires_approval")]
-    pub is_shown: bool,
+    pub requires_approval: bool,
     /// Whether the action's writes survive a rollback. A run that started such an action ends as failed instead of
     /// undone. The action must fail with `denied` only if it wrote nothing.
     pub survives_rollback: bool,
     /// Whether the action only affects notifications. Its failure never fails or parks a run.
-    #[deprecated(note = "RENAME only_affects_notifications")]
-    pub is_incidental: bool,
+    pub only_affects_notifications: bool,
     /// Whether the `text` argument is sent to the `notify` channels when the action completes.
     pub sends_text: bool,
     /// Whether the action silences the alerts in its `alerts` argument. The engine first drops from that argument the
@@ -272,8 +258,7 @@ pub struct ActionSpec {
     /// disruption budget.
     pub disrupts: bool,
     /// The kind of files that the action leaves on its member's host.
-    #[deprecated(note = "RENAME retained_files")]
-    pub keeps: Option<RetainedFileKind>,
+    pub retained_files: Option<RetainedFileKind>,
     /// The action's role in the safety checks.
     pub role: Option<Role>,
     /// The Kubernetes permissions that the action may need. In a rule for the group `*`, the group and the `*` in the
@@ -290,8 +275,7 @@ pub struct ActionSpec {
     /// that its arguments name.
     pub title: Option<&'static str>,
     /// The Kubernetes permissions with which the action gives better results. It also works without them.
-    #[deprecated(note = "RENAME optional_permissions")]
-    pub optional_verbs: Vec<RequiredRbacRule>,
+    pub optional_permissions: Vec<RequiredRbacRule>,
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
     /// The default timeout of one attempt.
@@ -317,39 +301,39 @@ impl ActionSpec {
             args: Vec::new(),
             output: Type::record([]),
             changes,
-            changes_by: None,
-            promql_in: None,
-            is_final: false,
+            changes_argument: None,
+            promql_argument: None,
+            has_no_rollback: false,
             on_resume,
             undo: None,
-            quiesces: false,
-            releases: false,
-            repeats: false,
-            builds: false,
+            takes_member_out_of_service: false,
+            returns_member_to_service: false,
+            is_safe_to_repeat: false,
+            builds_cluster: false,
             promotes: false,
             fences: false,
             stateless: false,
-            chooses: false,
-            replaces_survivor: false,
-            measures: false,
+            selects_survivor: false,
+            supplies_backup: false,
+            has_measurements: false,
             backup_role: None,
-            size_in: None,
-            json_in: None,
+            data_size_field: None,
+            json_field: None,
             verifies_data: false,
-            is_shown: false,
+            requires_approval: false,
             survives_rollback: false,
-            is_incidental: false,
+            only_affects_notifications: false,
             role: None,
             sends_text: false,
             silences: false,
             disrupts: false,
-            keeps: None,
+            retained_files: None,
             permissions: Vec::new(),
             literal_arg: None,
             lasts_without_undo: false,
             describes_change: false,
             title: None,
-            optional_verbs: Vec::new(),
+            optional_permissions: Vec::new(),
             capabilities: &[],
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }
@@ -366,7 +350,7 @@ impl ActionSpec {
         &self,
         string_argument: impl FnOnce(&str) -> Option<&'a str>,
     ) -> (ChangeScope, OnResume) {
-        match self.changes_by.and_then(string_argument).and_then(ChangeScope::parse_declared) {
+        match self.changes_argument.and_then(string_argument).and_then(ChangeScope::parse_declared) {
             Some(ChangeScope::Nothing) => (ChangeScope::Nothing, OnResume::Rerun),
             Some(changes) => (changes, self.on_resume),
             None => (self.changes, self.on_resume),
@@ -394,8 +378,7 @@ pub struct Call {
     /// Recently finished runs from the same store. A run claims the cluster with a file on the hosts. If one of these
     /// runs could not remove its claim from an unresponsive host, the leftover claim does not block this call.
     #[serde(skip)]
-    #[deprecated(note = "RENAME finished_runs")]
-    pub finished: Vec<RunId>,
+    pub finished_runs: Vec<RunId>,
     /// Whether the step has started before, so that an earlier call may have had an effect.
     #[serde(skip)]
     pub is_repeated: bool,
@@ -417,7 +400,7 @@ impl Call {
             args,
             run,
             started_at,
-            finished: Vec::new(),
+            finished_runs: Vec::new(),
             is_repeated: false,
             approved_uids: None,
         }
@@ -425,7 +408,7 @@ impl Call {
 
     /// Whether a claim on the cluster by `run` blocks this call.
     pub fn is_blocked_by_claim(&self, run: RunId) -> bool {
-        run != self.run && !self.finished.contains(&run)
+        run != self.run && !self.finished_runs.contains(&run)
     }
 
     /// The `member` argument, if there is one.
@@ -576,8 +559,7 @@ pub struct Failure {
     /// Whether the connection to the host broke during the call, and the host, once reconnected, reported that the call
     /// had no effect or that its effect is unknown. Never journalled.
     #[serde(skip)]
-    #[deprecated(note = "RENAME connection_was_lost")]
-    pub was_lost: bool,
+    pub connection_was_lost: bool,
     /// The output of a user's script up to the failure. It is stored with the run but never logged, because it may
     /// contain anything.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -593,7 +575,7 @@ impl Failure {
     /// A failure of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (message, output) = (message.into(), String::new());
-        Self { kind, message, still_running: false, did_nothing: false, was_lost: false, output }
+        Self { kind, message, still_running: false, did_nothing: false, connection_was_lost: false, output }
     }
 
     /// Marks the failure as known to have changed nothing.

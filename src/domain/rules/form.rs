@@ -159,8 +159,7 @@ pub struct KeySchema {
     /// The schema of the key's value.
     pub form: ValueSchema,
     /// Whether the key is required.
-    #[deprecated(note = "RENAME requirement")]
-    pub need: KeyRequirement,
+    pub requirement: KeyRequirement,
     /// The default value, as it would be written in YAML.
     pub default: Option<Json>,
 }
@@ -181,17 +180,17 @@ impl KeySchema {
 
 /// Describes an optional key.
 pub fn optional_key(name: &'static str, form: ValueSchema, about: &'static str) -> KeySchema {
-    KeySchema { name, about, form, need: KeyRequirement::Optional, default: None }
+    KeySchema { name, about, form, requirement: KeyRequirement::Optional, default: None }
 }
 
 /// Describes a required key.
 pub fn required_key(name: &'static str, form: ValueSchema, about: &'static str) -> KeySchema {
-    KeySchema { need: KeyRequirement::Required, ..optional_key(name, form, about) }
+    KeySchema { requirement: KeyRequirement::Required, ..optional_key(name, form, about) }
 }
 
 /// Describes one of several alternative keys, of which exactly one is required.
 pub fn alternative_key(name: &'static str, form: ValueSchema, about: &'static str) -> KeySchema {
-    KeySchema { need: KeyRequirement::OneOf, ..optional_key(name, form, about) }
+    KeySchema { requirement: KeyRequirement::OneOf, ..optional_key(name, form, about) }
 }
 
 /// Formats a size in the largest unit that divides it exactly, such as `10MiB`.

@@ -51,10 +51,10 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     }
     loader.parse_playbooks(catalogue, &mut sinks);
     for (file, response, spans) in &mut loader.responses {
-        drop_mismatched_optional_rungs(response, spans, &loader.callees.read, &mut sinks[*file]);
+        drop_mismatched_optional_rungs(response, spans, &loader.callees.parsed, &mut sinks[*file]);
         for rung in &mut response.ladder {
-            if let Some(playbook) = loader.callees.read.get(&rung.playbook) {
-                rung.needs = playbook.needed_capabilities(catalogue);
+            if let Some(playbook) = loader.callees.parsed.get(&rung.playbook) {
+                rung.needed_capabilities = playbook.needed_capabilities(catalogue);
             }
         }
     }
@@ -65,7 +65,7 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     let responses = loader.responses.drain(..);
     let responses = responses.map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
     let mut rules = Rules { responses: responses.collect(), scenarios, ..Rules::default() };
-    rules.playbooks = std::mem::take(&mut loader.callees.read);
+    rules.playbooks = std::mem::take(&mut loader.callees.parsed);
     let response_names = loader.names_of_kind(DocumentKind::Response);
     overrides::apply_overrides(&loader.overrides, &response_names, &mut rules, &mut sinks);
     for hook in loader.hooks {
@@ -205,7 +205,7 @@ impl<'d> Loader<'d> {
             }
             match parsed {
                 Some(playbook) => {
-                    self.callees.read.insert(playbook.name.clone(), Arc::new(playbook));
+                    self.callees.parsed.insert(playbook.name.clone(), Arc::new(playbook));
                 }
                 None => self.callees.unreadable.add_playbook(&header.name),
             }
@@ -302,9 +302,9 @@ impl<'d> Loader<'d> {
             let message = "`quarantine` has no effect because `inhibits` is empty";
             sink.add(&codes::QUARANTINE_ALONE, span, message);
         }
-        check_diagnostic_rungs(response, spans, &self.callees.read, sink);
+        check_diagnostic_rungs(response, spans, &self.callees.parsed, sink);
         for (rung, rung_spans) in response.ladder.iter().zip(&spans.rungs) {
-            if let Some(playbook) = self.callees.read.get(&rung.playbook) {
+            if let Some(playbook) = self.callees.parsed.get(&rung.playbook) {
                 check_rung_params(rung, rung_spans, playbook, sink);
                 if response.about.uses_custom_evidence()
                     && playbook.destroys != DestructionLevel::Nothing

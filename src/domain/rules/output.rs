@@ -31,14 +31,12 @@ pub struct SurvivorChoice {
     /// The survivor's etcd version, if known.
     pub version: Option<String>,
     /// The number of WAL entries that etcd reported discarding when it was started on a copy of the survivor's data.
-    #[deprecated(note = "RENAME discarded_wal_entries")]
-    pub discarded: Option<u64>,
+    pub discarded_wal_entries: Option<u64>,
     /// The survivor's revision, and the members whose data was read.
     pub data: SurvivingData,
     /// Whether the chosen data may be from a different history than the cluster's, so that their revisions cannot be
     /// compared. This applies to a backup of an earlier cluster, and to data that was replaced.
-    #[deprecated(note = "RENAME may_have_other_history")]
-    pub may_be_foreign: bool,
+    pub may_have_other_history: bool,
     /// Whether a backup holds more data than the survivor. The rebuild then needs approval.
     pub has_better_backup: bool,
     /// That backup. `None` in the output of earlier releases.
@@ -69,9 +67,9 @@ impl SurvivorChoice {
             member: output.get("member")?.as_str()?.into(),
             id: parse_id_field(output, "id")?,
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
-            discarded: output.get("discarded").and_then(count),
+            discarded_wal_entries: output.get("discarded").and_then(count),
             data: SurvivingData { revision: output.get("revision")?.as_int()?, read: log_revisions },
-            may_be_foreign: output.get("behind").or(output.get("replaced")).is_some(),
+            may_have_other_history: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
             newer_backup: output.get("newer_backup").and_then(|it| {
                 let place = it.get("place")?.as_str()?.to_owned();
@@ -107,10 +105,10 @@ impl ActionTraits {
     pub fn decode_output(&self, stored: &Json) -> Option<Value> {
         let mut output = self.output_with_reply(stored)?;
         if let Value::Map(fields) = &mut output
-            && !self.times.is_empty()
+            && !self.time_fields.is_empty()
         {
             let fields = Arc::make_mut(fields);
-            for name in &self.times {
+            for name in &self.time_fields {
                 let Some(field) = fields.get_mut(name.as_str()) else { continue };
                 let time = field.as_str().and_then(|text| text.parse::<Time>().ok());
                 *field = time.map_or(Value::Null, |time| Value::Time(time.0));
@@ -121,7 +119,7 @@ impl ActionTraits {
 
     fn output_with_reply(&self, stored: &Json) -> Option<Value> {
         let mut output = Value::from_json(stored)?;
-        if let Some(field) = &self.json_in {
+        if let Some(field) = &self.json_field {
             add_json_fields(&mut output, field);
         }
         Some(output)
@@ -129,26 +127,26 @@ impl ActionTraits {
 
     /// The chosen survivor, if this action chooses one.
     pub fn survivor_choice(&self, output: &Value) -> Option<SurvivorChoice> {
-        SurvivorChoice::from_output(output).filter(|_| self.chooses)
+        SurvivorChoice::from_output(output).filter(|_| self.selects_survivor)
     }
 
     /// The new cluster's ID, if this action builds one.
     pub fn built_cluster_id(&self, output: &Value) -> Option<EtcdId> {
-        parse_id_field(output, "cluster_id").filter(|_| self.builds)
+        parse_id_field(output, "cluster_id").filter(|_| self.builds_cluster)
     }
 
     /// The call's `member` argument, if the action declares it as a member name.
     pub fn member_argument<'a>(&self, args: &'a Json) -> Option<&'a str> {
         let is_member =
-            self.takes.get("member").is_some_and(|arg| arg.shape == StoredArgType::Member);
+            self.declared_args.get("member").is_some_and(|arg| arg.ty == StoredArgType::Member);
         args.get("member")?.as_str().filter(|_| is_member)
     }
 
     /// The name of the argument that holds a node name, if the action has one.
     pub fn node_argument(&self) -> Option<&str> {
-        self.takes
+        self.declared_args
             .iter()
-            .find(|(_, arg)| arg.shape == StoredArgType::Node)
+            .find(|(_, arg)| arg.ty == StoredArgType::Node)
             .map(|(name, _)| name.as_str())
     }
 }
@@ -171,7 +169,7 @@ impl StepKind {
     /// The size of a member's data in bytes, if this step reports it.
     pub fn reported_data_size(&self, output: &Json) -> Option<u64> {
         let Self::Action(action) = self else { return None };
-        output.get(action.traits.size_in.as_deref()?)?.as_u64()
+        output.get(action.traits.data_size_field.as_deref()?)?.as_u64()
     }
 
     /// The digest of the evidence that was approved, if this is an `approve` step. The approval is valid only for that
@@ -228,7 +226,7 @@ mod tests {
         let whole = BTreeMap::from([("m1".into(), Some(10)), ("m3".into(), None)]);
         assert_eq!(read.data, SurvivingData { revision: 9, read: whole });
         assert_eq!(read.excluded, BTreeMap::from([("m2".into(), "corrupt".to_owned())]));
-        assert_eq!((read.discarded, read.version), (None, None));
+        assert_eq!((read.discarded_wal_entries, read.version), (None, None));
         assert_eq!(SurvivorChoice::from_output(&Value::map([("revision", Value::Int(9))])), None);
     }
 
@@ -245,7 +243,7 @@ mod tests {
             (None, None)
         );
         assert_eq!(stored.survivor_choice(&sample_choice_output()), None);
-        let row = ActionSpec { builds: true, verifies_data: true, chooses: true, ..row };
+        let row = ActionSpec { builds_cluster: true, verifies_data: true, selects_survivor: true, ..row };
         let stored = ActionTraits::from(&row);
         assert_eq!(stored.built_cluster_id(&output), Some(EtcdId(0xc1)));
         assert_eq!(row.data_consistency_result(&output), Some(true));

@@ -292,7 +292,7 @@ impl<'d> RungChange<'d> {
             } else if names_playbook || !rung.is_optional || !is_auto {
                 let is_implicit =
                     is_auto && !names_playbook && self.rung.is_none() && rung.mode == Some(Mode::Propose);
-                rung.mode_override = Some(ModeOverride { name: override_name.into(), is_auto, is_implicit });
+                rung.mode_override = Some(ModeOverride { name: override_name.into(), is_auto, removes_approval_implicitly: is_implicit });
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
                 rung.mode = if is_auto && is_destructive(rung) { None } else { mode };
             }

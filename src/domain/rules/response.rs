@@ -52,8 +52,7 @@ impl RepairComponent {
     }
 
     /// Whether repairs go through Kubernetes, and therefore end if etcd or the API servers fail.
-    #[deprecated(note = "RENAME is_repaired_through_kubernetes")]
-    pub fn is_of_kubernetes(self) -> bool {
+    pub fn is_repaired_through_kubernetes(self) -> bool {
         match self {
             Self::Etcd | Self::Host | Self::Custom => false,
             Self::Node | Self::Api | Self::Network => true,
@@ -88,8 +87,7 @@ pub struct Response {
     /// The condition that opens an incident.
     pub when: Expr,
     /// Whether quorate's own probes can open an incident without an alert (`watch` in YAML).
-    #[deprecated(note = "RENAME is_always_probe_triggered")]
-    pub opens_by_poll: bool,
+    pub is_always_probe_triggered: bool,
     /// Whether the cluster's `triggers` decide what opens an incident (`watch: auto` in YAML).
     pub follows_triggers: bool,
     /// How long after it is resolved an alert is still counted in the variable `signals.NAME.resolved`.
@@ -129,14 +127,12 @@ pub struct Response {
 
 impl Response {
     /// Whether probes open this response's incidents in `cluster`.
-    #[deprecated(note = "RENAME is_probe_triggered_in")]
-    pub fn is_watched_in(&self, cluster: &Cluster) -> bool {
-        self.opens_by_poll || (self.follows_triggers && cluster.has_probe_trigger())
+    pub fn is_probe_triggered_in(&self, cluster: &Cluster) -> bool {
+        self.is_always_probe_triggered || (self.follows_triggers && cluster.has_probe_trigger())
     }
 
     /// Whether alerts open this response's incidents in `cluster`.
-    #[deprecated(note = "RENAME is_alert_triggered_in")]
-    pub(crate) fn is_alerted_in(&self, cluster: &Cluster) -> bool {
+    pub(crate) fn is_alert_triggered_in(&self, cluster: &Cluster) -> bool {
         !self.follows_triggers || cluster.triggers != Triggers::Probes
     }
 
@@ -159,7 +155,7 @@ impl Response {
                     .as_list()
                     .is_some_and(|all| all.iter().any(|it| it.as_str() == Some("probes")))
             });
-            Some(is_ready && !self.opens_by_poll && !(self.follows_triggers && has_probe_trigger))
+            Some(is_ready && !self.is_always_probe_triggered && !(self.follows_triggers && has_probe_trigger))
         };
         if (self.about.uses_custom_evidence()
             || (self.about == RepairComponent::Node && is_alert_only_evidence() == Some(true)))
@@ -375,8 +371,7 @@ pub struct Rung {
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
     pub(crate) definitions: Vec<Definition>,
     /// The platform capabilities that the playbook needs. The loader sets them once it has parsed the playbooks.
-    #[deprecated(note = "RENAME needed_capabilities")]
-    pub(crate) needs: Vec<PlatformCapability>,
+    pub(crate) needed_capabilities: Vec<PlatformCapability>,
 }
 
 /// An override's change to a rung's mode.
@@ -387,8 +382,7 @@ pub(crate) struct ModeOverride {
     /// Whether it removes the approval.
     pub(crate) is_auto: bool,
     /// Whether it sets `auto` on a rung that had `mode: propose`, without selecting it by `playbook` or `rung`.
-    #[deprecated(note = "RENAME removes_approval_implicitly")]
-    pub(crate) is_implicit: bool,
+    pub(crate) removes_approval_implicitly: bool,
 }
 
 impl Rung {
@@ -405,7 +399,7 @@ impl Rung {
         let Some(present) = etcd.and_then(|etcd| etcd.get("capabilities")?.as_list()) else {
             return Vec::new();
         };
-        let mut missing = self.needs.clone();
+        let mut missing = self.needed_capabilities.clone();
         missing.retain(|need| present.iter().all(|one| one.as_str() != Some(need.label())));
         missing
     }

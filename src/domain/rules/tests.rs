@@ -42,17 +42,17 @@ pub(crate) fn catalogue() -> Catalogue {
         base("etcd.add", ChangeScope::Membership, std::slice::from_ref(&member)),
         base("etcd.out", ChangeScope::Data, &[member.clone(), ("to", ArgType::Place, true)]),
         ActionSpec {
-            is_final: true,
+            has_no_rollback: true,
             ..base("etcd.remove", ChangeScope::Membership, &[("id", ArgType::Id, true)])
         },
-        ActionSpec { builds: true, ..base("etcd.build", ChangeScope::OwnFiles, &[]) },
+        ActionSpec { builds_cluster: true, ..base("etcd.build", ChangeScope::OwnFiles, &[]) },
         ActionSpec {
             fences: true,
             undo: Some("etcd.add"),
             ..base("etcd.drop", ChangeScope::Membership, std::slice::from_ref(&member))
         },
         ActionSpec {
-            chooses: true,
+            selects_survivor: true,
             ..base("etcd.choose_survivor", ChangeScope::Nothing, &[("among", ArgType::Any, true)])
         },
         base(

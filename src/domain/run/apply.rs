@@ -39,13 +39,13 @@ impl Run {
         match event {
             RunEvent::RunStarted { .. } => {}
             RunEvent::ForeachStarted { step, items } => {
-                self.items.insert(step.clone(), items.clone());
+                self.foreach_items.insert(step.clone(), items.clone());
             }
             RunEvent::ForeachStopped { step, item } => {
-                self.stopped.insert(step.clone(), item.clone());
+                self.stopped_loops.insert(step.clone(), item.clone());
             }
             RunEvent::CallStarted { step, params } => {
-                self.calls.insert(step.clone(), params.clone());
+                self.call_params.insert(step.clone(), params.clone());
             }
             RunEvent::StepSkipped { step } => self.set_step_status(step, StepStatus::Skipped, at),
             RunEvent::StepStarted { step, attempt, args, before, quiesced, irreversible, loss } => {
@@ -56,7 +56,7 @@ impl Run {
             }
             RunEvent::StepDone { step, output, changed, released, built } => {
                 self.mark_step_done(step, output, *changed, at);
-                self.built = built.or(self.built);
+                self.built_cluster_id = built.or(self.built_cluster_id);
                 self.forget_quiesced_member(released.as_ref());
             }
             RunEvent::StepFailed { step, failure, last } => {
@@ -99,7 +99,7 @@ impl Run {
                 self.resume_parked(retry, places.as_ref(), at);
             }
             RunEvent::Verified => self.verified = true,
-            RunEvent::VerifyFailed { failure } => self.unverified = Some(failure.clone()),
+            RunEvent::VerifyFailed { failure } => self.verify_failure = Some(failure.clone()),
             RunEvent::RunFinished { outcome, failure } => {
                 self.mark_finished(*outcome, failure.clone(), at);
             }
@@ -109,7 +109,7 @@ impl Run {
     /// Marks a step as done. If an earlier attempt may have taken effect, the step counts as `changed` even if this
     /// attempt found nothing to do. Read-only steps are exempt.
     fn mark_step_done(&mut self, step: &Path, output: &Json, changed: bool, at: Time) {
-        let earlier_attempt_may_have_acted = self.steps.get(step).is_some_and(|state| state.in_doubt);
+        let earlier_attempt_may_have_acted = self.steps.get(step).is_some_and(|state| state.earlier_attempt_may_have_acted);
         let changed = changed || (earlier_attempt_may_have_acted && !self.only_reads(step));
         self.set_step_status(step, StepStatus::Done { output: output.clone(), changed }, at);
     }
@@ -138,8 +138,8 @@ impl Run {
             else {
                 return false;
             };
-            let did_nothing = state.stage == StepStatus::Disproved && !state.in_doubt;
-            call.traits.quiesces && kind.target_member(&state.args) == Some(member) && !did_nothing
+            let did_nothing = state.status == StepStatus::Disproved && !state.earlier_attempt_may_have_acted;
+            call.traits.takes_member_out_of_service && kind.target_member(&state.args) == Some(member) && !did_nothing
         };
         (!self.steps.iter().any(may_have_touched)).then(|| member.into())
     }
@@ -153,8 +153,8 @@ impl Run {
     fn open_approval_request(&mut self, step: &Path, request: &ApprovalRequest, at: Time) {
         self.steps.remove_mut(step); // an attempt that failed before the request is not an answer to it
         let is_renewal =
-            self.asked_at.is_some() && self.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step);
-        self.ask = Some((step.clone(), request.clone()));
+            self.request_open_since.is_some() && self.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step);
+        self.approval_request = Some((step.clone(), request.clone()));
         (self.approval, self.denied) = (None, None);
         if is_renewal {
             self.end_approval_wait(at);
@@ -162,7 +162,7 @@ impl Run {
             self.approval_waited = self.approval_time(at); // This request may replace an open one.
             self.requested_at.push(at);
         }
-        self.asked_at = Some(at);
+        self.request_open_since = Some(at);
     }
 
     fn record_approval(
@@ -185,8 +185,8 @@ impl Run {
 
     /// Parks the run and withdraws any open approval request. A resumed run requests approval again.
     fn park(&mut self, parked: Parked) {
-        if self.asked_at.is_some() {
-            self.ask = None;
+        if self.request_open_since.is_some() {
+            self.approval_request = None;
         }
         self.end_approval_wait(parked.at);
         self.parked = Some(parked);
@@ -194,21 +194,21 @@ impl Run {
 
     /// Closes the approval request of a step that failed while it waited for an answer.
     fn close_approval_request(&mut self, step: &Path, at: Time) {
-        if self.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step) {
+        if self.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step) {
             self.end_approval_wait(at);
         }
     }
 
     fn end_approval_wait(&mut self, at: Time) {
-        if let Some(open_since) = self.asked_at.take() {
-            self.waited += at.since(open_since);
+        if let Some(open_since) = self.request_open_since.take() {
+            self.exempt_from_timeout += at.since(open_since);
             self.approval_waited += at.since(open_since);
         }
     }
 
     /// Records the expected loss. It no longer changes once the point of no return has been attempted.
     fn record_expected_loss(&mut self, loss: Option<&Loss>) {
-        if self.past_return.is_none() {
+        if self.point_of_no_return.is_none() {
             self.loss = loss.cloned();
         }
     }
@@ -221,20 +221,20 @@ impl Run {
         }
         let passed = self.steps.iter().filter(|(_, state)| state.irreversible);
         let first = passed.min_by_key(|(_, state)| state.order);
-        self.past_return = first.map(|(path, _)| path.clone());
+        self.point_of_no_return = first.map(|(path, _)| path.clone());
     }
 
     fn begin_step(&mut self, step: &Path, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
         let order = self.next_order;
         let mut state = self.steps.get(step).cloned().unwrap_or_else(|| StepRun::new(at, order));
-        state.in_doubt |= state.started && matches!(state.stage, StepStatus::Failed { .. });
+        state.earlier_attempt_may_have_acted |= state.started && matches!(state.status, StepStatus::Failed { .. });
         self.next_order += usize::from(state.begin_attempt(attempt, order, args_and_before, at));
         self.steps.insert_mut(step.clone(), state);
     }
 
     fn begin_entry(&mut self, entry: &EntryKey, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
-        let order = self.entries.len();
-        let state = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        let order = self.cleanup_entries.len();
+        let state = self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
         state.begin_attempt(attempt, order, args_and_before, at);
     }
 
@@ -244,17 +244,17 @@ impl Run {
             self.next_order += 1;
             StepRun::new(at, order)
         });
-        state.asked |= is_unwinding;
+        state.checked_in_rollback |= is_unwinding;
         // During a rollback, quorate checks whether a step took effect. If that leaves the step's status unchanged,
         // keep the original time.
-        let at = if is_unwinding && state.stage == status { state.at } else { at };
+        let at = if is_unwinding && state.status == status { state.at } else { at };
         state.end_attempt(status, at, is_unwinding);
         self.steps.insert_mut(step.clone(), state);
     }
 
     fn set_entry_status(&mut self, entry: &EntryKey, status: StepStatus, at: Time) {
-        let order = self.entries.len();
-        let state = self.entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        let order = self.cleanup_entries.len();
+        let state = self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
         state.end_attempt(status, at, /* is_rollback_check */ false);
     }
 
@@ -292,11 +292,11 @@ impl Run {
         let retry = legacy_retry.as_deref().unwrap_or(retry);
         if new_locations_digest.is_some() {
             let plan = Arc::make_mut(&mut self.plan);
-            (plan.places, plan.is_legacy) = (new_locations_digest.cloned(), false);
+            (plan.locations_digest, plan.is_legacy) = (new_locations_digest.cloned(), false);
         }
         self.parked = None;
-        self.unverified = None;
-        self.waited = at.since(self.started_at);
+        self.verify_failure = None;
+        self.exempt_from_timeout = at.since(self.started_at);
         self.removed_before_resume = self.removed_members().collect();
         for path in retry {
             resume::reset_for_retry(self, path);
@@ -331,7 +331,7 @@ impl StepRun {
         self.attempts = attempt;
         self.args = args.clone();
         self.failure = None;
-        self.stage = StepStatus::Started;
+        self.status = StepStatus::Started;
         self.at = at;
         is_first
     }
@@ -340,17 +340,17 @@ impl StepRun {
     /// here. The exception is `is_rollback_check`: the failure then comes from a rollback's check of whether the
     /// step took effect, which is not an attempt.
     fn end_attempt(&mut self, status: StepStatus, at: Time, is_rollback_check: bool) {
-        let action_never_started = self.attempts == 0 || self.stage != StepStatus::Started;
+        let action_never_started = self.attempts == 0 || self.status != StepStatus::Started;
         // An attempt that was refused is disproved first, and then fails.
-        let is_refusal = self.stage == StepStatus::Disproved
+        let is_refusal = self.status == StepStatus::Disproved
             && matches!(status, StepStatus::Failed { last: true, .. });
         if matches!(status, StepStatus::Failed { .. }) && action_never_started && !is_rollback_check && !is_refusal {
             self.attempts += 1;
         }
         let is_transient = matches!(&status, StepStatus::Failed { failure, last: false } if failure.may_be_transient());
         self.transient_since = is_transient.then(|| self.transient_since.unwrap_or(at));
-        let previous = mem::replace(&mut self.stage, status);
-        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (previous, &self.stage) {
+        let previous = mem::replace(&mut self.status, status);
+        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (previous, &self.status) {
             self.failure = Some(failure);
         }
         self.at = at;

@@ -281,14 +281,14 @@ impl StepRun {
 impl Run {
     /// The change that the approved request showed for a step.
     pub(crate) fn approved_change(&self, step: &Path) -> Option<&ObjectChange> {
-        let (_, request) = self.ask.as_ref().filter(|_| self.approval.is_some())?;
+        let (_, request) = self.approval_request.as_ref().filter(|_| self.approval.is_some())?;
         request.changes.iter().find(|shown| shown.step == *step).map(|shown| &shown.change)
     }
 
     /// The changes that the run's steps have made to objects, oldest first. Those that were rolled back are left out.
     pub fn object_changes(&self) -> Vec<StepChange> {
         let is_undone = |path: &Path| {
-            let mut entries = self.entries.iter();
+            let mut entries = self.cleanup_entries.iter();
             entries.any(|(key, state)| {
                 key.step == *path
                     && key.list == super::event::CleanupList::Undo
@@ -296,7 +296,7 @@ impl Run {
             })
         };
         let done = self.steps.iter().filter_map(|(path, state)| {
-            let StepStatus::Done { output, changed: true } = &state.stage else { return None };
+            let StepStatus::Done { output, changed: true } = &state.status else { return None };
             let mut change = state.object_change().filter(|_| !is_undone(path))?;
             if let Some(objects) = &mut change.deletes {
                 let names = output[DELETED_FIELD].as_array().into_iter().flatten();

@@ -71,7 +71,7 @@ fn successful_run_duration(run: &Run) -> Option<Duration> {
     let (_, _, end) =
         run.finished.as_ref().filter(|(outcome, ..)| *outcome == Outcome::Succeeded)?;
     let from = run.approval.as_ref().map_or(run.started_at, |approval| approval.at);
-    (run.waited <= from.since(run.started_at)).then(|| end.since(from))
+    (run.exempt_from_timeout <= from.since(run.started_at)).then(|| end.since(from))
 }
 
 fn forecast_from_drills<'a>(

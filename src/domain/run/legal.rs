@@ -119,7 +119,7 @@ fn check_event_preconditions(run: &Run, event: &RunEvent) -> LegalityResult {
         }
         RunEvent::EntryDone { entry, .. } => {
             let state = require_open_entry(run, entry)?;
-            let started = state.is_some_and(|state| state.stage == StepStatus::Started);
+            let started = state.is_some_and(|state| state.status == StepStatus::Started);
             require(started, "the step was not started")
         }
         RunEvent::EntrySkipped { entry, .. }
@@ -145,10 +145,10 @@ impl Run {
         let Some((state, step)) = self.steps.get(path).zip(self.plan.step(path)) else {
             return false;
         };
-        let is_final = matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
+        let is_final = matches!(&step.kind, StepKind::Action(call) if call.traits.has_no_rollback);
         let is_final_without_cleanup =
             is_final && !step.irreversible && step.undo.is_empty() && step.finally.is_empty();
-        match &state.stage {
+        match &state.status {
             StepStatus::Failed { failure, last: false } => {
                 let may_have_reached_target =
                     matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Unavailable);
@@ -182,7 +182,7 @@ fn step_in_started_scope<'r>(run: &'r Run, path: &Path) -> Result<&'r Step, Stri
             (Some(loop_path), Some(seg)) => {
                 run.loop_items(&loop_path).any(|item| Some(item) == seg.item.as_ref())
             }
-            (_, _) => run.calls.contains_key(&scope),
+            (_, _) => run.call_params.contains_key(&scope),
         };
         require(has_started, &format!("{scope} has not started"))?;
         scope = scope.scope();
@@ -196,8 +196,8 @@ fn is_action(step: &Step) -> bool {
 
 fn require_not_started(run: &Run, path: &Path) -> LegalityResult {
     let begun = run.steps.contains_key(path)
-        || run.items.contains_key(path)
-        || run.calls.contains_key(path);
+        || run.foreach_items.contains_key(path)
+        || run.call_params.contains_key(path);
     require(!begun, "the step has already started")
 }
 
@@ -229,7 +229,7 @@ fn check_loop_stop(run: &Run, path: &Path, item: &str) -> LegalityResult {
 
 /// The iterations of all loops around a step.
 fn enclosing_iterations(run: &Run, path: &Path) -> BTreeSet<Path> {
-    let enclosing_loops = run.items.iter().filter(|(loop_path, _)| *loop_path != path && path.belongs_to_step(loop_path));
+    let enclosing_loops = run.foreach_items.iter().filter(|(loop_path, _)| *loop_path != path && path.belongs_to_step(loop_path));
     enclosing_loops.flat_map(|(loop_path, items)| items.iter().map(|item| loop_path.iteration(item.clone()))).collect()
 }
 
@@ -307,7 +307,7 @@ fn check_step_start(run: &Run, path: &Path, attempt: u32, irreversible: bool) ->
     require(is_action(step), "the step is not an action")?;
     require(irreversible == step.irreversible, "`irreversible` differs from the plan")?;
     let state = run.steps.get(path);
-    match state.map(|state| &state.stage) {
+    match state.map(|state| &state.status) {
         None | Some(StepStatus::Disproved | StepStatus::Failed { last: false, .. }) => {}
         Some(status) => return Err(format!("the step's state is {}", status.label())),
     }
@@ -324,7 +324,7 @@ fn check_attempt_number(got: u32, expected: u32) -> LegalityResult {
 fn check_step_result(run: &Run, path: &Path, is_success: bool) -> LegalityResult {
     let step = step_in_started_scope(run, path)?;
     let state = run.steps.get(path);
-    match state.map(|state| &state.stage) {
+    match state.map(|state| &state.status) {
         Some(StepStatus::Started) => Ok(()),
         Some(StepStatus::Failed { .. } | StepStatus::Doubted { .. }) if run.unwind.is_some() => {
             require(state.is_some_and(|state| state.started), "the step was not started")
@@ -354,14 +354,14 @@ fn check_step_failure(run: &Run, path: &Path, is_last_attempt: bool) -> Legality
 fn require_unknown_effect(run: &Run, path: &Path) -> LegalityResult {
     require(is_action(step_in_started_scope(run, path)?), "the step is not an action")?;
     let state = run.steps.get(path).ok_or("the step was not started")?;
-    let is_effect_unknown = match &state.stage {
+    let is_effect_unknown = match &state.status {
         StepStatus::Started => true,
         StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
             state.started && run.unwind.is_some()
         }
         StepStatus::Done { .. } | StepStatus::Skipped | StepStatus::Disproved => false,
     };
-    require(is_effect_unknown, &format!("the step's state is {}", state.stage.label()))
+    require(is_effect_unknown, &format!("the step's state is {}", state.status.label()))
 }
 
 fn check_step_disproof(run: &Run, path: &Path, finding: &str) -> LegalityResult {
@@ -375,7 +375,7 @@ fn check_step_disproof(run: &Run, path: &Path, finding: &str) -> LegalityResult 
 
 /// Whether a step requested approval and has not received it.
 fn is_awaiting_approval(run: &Run, path: &Path) -> bool {
-    run.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path) && run.approval.is_none()
+    run.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path) && run.approval.is_none()
 }
 
 /// Checks that an `undo` or `finally` entry applies and is unfinished. Returns its state, if it has any.
@@ -390,8 +390,8 @@ fn require_open_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r Ste
         let is_rolling_back = run.unwind.as_ref().is_some_and(|unwind| unwind.undo);
         require(is_rolling_back, "the run is not rolling back")?;
     }
-    let state = run.entries.get(key);
-    match state.map(|state| &state.stage) {
+    let state = run.cleanup_entries.get(key);
+    match state.map(|state| &state.status) {
         None
         | Some(
             StepStatus::Started | StepStatus::Disproved | StepStatus::Failed { last: false, .. },
@@ -415,7 +415,7 @@ fn require_next_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r Ste
 
 fn check_entry_result(run: &Run, key: &EntryKey) -> LegalityResult {
     let is_started =
-        require_open_entry(run, key)?.is_some_and(|state| state.stage == StepStatus::Started);
+        require_open_entry(run, key)?.is_some_and(|state| state.status == StepStatus::Started);
     if is_started { Ok(()) } else { require_next_entry(run, key).map(|_| ()) }
 }
 
@@ -435,11 +435,11 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
         | StepKind::RecordNote(_) => false,
     };
     require(may_ask, "the step does not request approval")?;
-    let has_requested = run.ask.as_ref().is_some_and(|(requester, _)| requester == path);
+    let has_requested = run.approval_request.as_ref().is_some_and(|(requester, _)| requester == path);
     // Only the open request may be repeated, which renews it.
     require(has_requested == run.is_awaiting_approval(), "approval was already requested")?;
     let awaits_retry_without_start =
-        |state: &StepRun| !state.started && matches!(state.stage, StepStatus::Failed { last: false, .. });
+        |state: &StepRun| !state.started && matches!(state.status, StepStatus::Failed { last: false, .. });
     require(run.steps.get(path).is_none_or(awaits_retry_without_start), "the step has already started")?;
     check_step_order(run, path)
 }
@@ -449,11 +449,11 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
 /// operator abandons it.
 fn check_unwind_start(run: &Run, undo: bool) -> LegalityResult {
     require(run.unwind.is_none() || run.parked.is_some(), "the run is rolling back")?;
-    require(!(undo && run.past_return.is_some()), "the point of no return is passed")?;
-    let keeps_changes = run.past_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
+    require(!(undo && run.point_of_no_return.is_some()), "the point of no return is passed")?;
+    let keeps_changes = run.point_of_no_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
     // A parked run that built a new cluster may end without a rollback, because clients may be using that cluster.
     require(
-        undo || keeps_changes || (run.parked.is_some() && run.built.is_some()),
+        undo || keeps_changes || (run.parked.is_some() && run.built_cluster_id.is_some()),
         "the run can still be rolled back",
     )
 }
@@ -473,7 +473,7 @@ fn check_verification(run: &Run) -> LegalityResult {
     require_not_unwinding(run)?;
     require(run.plan.verify.is_some(), "the plan has nothing to verify")?;
     require(!run.verified, "the run is already verified")?;
-    require(run.unverified.is_none(), "verification has already failed")?;
+    require(run.verify_failure.is_none(), "verification has already failed")?;
     require(
         matches!(available_work(run).as_slice(), [WorkItem::Verify(_)]),
         "a step has not finished",

@@ -63,7 +63,7 @@ fn forward_work<'r>(run: &'r Run, walk: ForwardWalkResult<'r>) -> Vec<WorkItem<'
         return walk.work;
     }
     if let Some(verify) = run.plan.verify.as_ref().filter(|_| !run.verified) {
-        return match &run.unverified {
+        return match &run.verify_failure {
             Some(failure) => roll_back_or_park(run, Vec::new(), Some(failure.clone())),
             None => vec![WorkItem::Verify(verify)],
         };
@@ -98,7 +98,7 @@ fn roll_back_or_park(
         return unresolved;
     }
     match failure {
-        Some(failure) if causes.is_empty() && run.past_return.is_none() => {
+        Some(failure) if causes.is_empty() && run.point_of_no_return.is_none() => {
             vec![WorkItem::Unwind(Outcome::Undone, failure)]
         }
         failure => {
@@ -112,7 +112,7 @@ fn roll_back_or_park(
 fn unresolved_work(run: &Run) -> Vec<WorkItem<'_>> {
     let started = lists::started_steps(run);
     let mut unresolved = unresolved_entries(run, &started);
-    let steps = started.into_iter().filter(|(state, _)| state.stage == StepStatus::Started);
+    let steps = started.into_iter().filter(|(state, _)| state.status == StepStatus::Started);
     unresolved.extend(steps.map(|(_, located)| WorkItem::Resolve(located)));
     unresolved
 }
@@ -152,7 +152,7 @@ fn rollback_work<'r>(
         return unresolved;
     }
     // A step whose effect is unknown may still be running, so park unless the run was abandoned.
-    let doubted = started.iter().find_map(|(state, located)| match &state.stage {
+    let doubted = started.iter().find_map(|(state, located)| match &state.status {
         StepStatus::Doubted { why } if !unwind.is_abandoned() => {
             Some((located.path.clone(), why.clone()))
         }
@@ -178,7 +178,7 @@ fn rollback_work<'r>(
         if list == CleanupList::Undo && !matches!(progress, CleanupProgress::Clear) {
             let first_entry = EntryKey { step: located.path.clone(), list, index: 0 };
             let waits_for_blocked_undos =
-                blocking_rule == UndoBlockingRule::ByFailedOrBlocked && !run.entries.contains_key(&first_entry);
+                blocking_rule == UndoBlockingRule::ByFailedOrBlocked && !run.cleanup_entries.contains_key(&first_entry);
             if failed_undos.iter().any(|(later, _)| target.undo_depends_on(*later))
                 || (waits_for_blocked_undos && blocked_undos.iter().any(|later| target.undo_depends_on(*later)))
             {
@@ -202,7 +202,7 @@ fn rollback_work<'r>(
         let causes: Vec<String> = failed_undos.into_iter().map(|(_, why)| why).collect();
         return vec![WorkItem::Park(explain_parking(run, &causes))];
     }
-    let broken = run.entries.values().any(|state| state.stage.is_broken());
+    let broken = run.cleanup_entries.values().any(|state| state.status.is_doubted_or_permanently_failed());
     let outcome = if broken { Outcome::Failed } else { unwind.outcome };
     vec![WorkItem::Finish(outcome, Some(unwind.failure.clone()))]
 }
@@ -239,9 +239,9 @@ impl<'r> StepTarget<'r> {
 
 /// Whether a step's actual effect must be checked before the rollback continues.
 fn needs_effect_check(state: &StepRun, located: &LocatedStep<'_>, undo: bool) -> bool {
-    let may_have_acted = match &state.stage {
+    let may_have_acted = match &state.status {
         StepStatus::Started => true,
-        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => undo && !state.asked,
+        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => undo && !state.checked_in_rollback,
         StepStatus::Done { .. } | StepStatus::Skipped | StepStatus::Disproved => false,
     };
     may_have_acted && matches!(located.step.kind, StepKind::Action(_))

@@ -15,7 +15,7 @@ pub(super) fn explain_parking(run: &Run, causes: &[String]) -> ParkingExplanatio
         causes.iter().map(|cause| cause.trim_end_matches('.').to_owned()).collect();
     // An earlier failure that the run tolerated is often the root cause.
     for (path, state) in &run.steps {
-        if let StepStatus::Failed { failure, .. } = &state.stage
+        if let StepStatus::Failed { failure, .. } = &state.status
             && !sentences.iter().any(|cause| cause.contains(&path.to_string()))
         {
             let message = failure.message.trim_end_matches('.');
@@ -60,7 +60,7 @@ pub fn pending_cleanup_lines_except(
 /// Whether a run is parked only because a top-level `finally` entry failed or has an unknown result. All its steps are
 /// done and verified.
 pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
-    let mut broken = run.entries.iter().filter(|(_, state)| state.stage.is_broken());
+    let mut broken = run.cleanup_entries.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
     run.parked.is_some()
         && run.unwind.is_none()
         && broken.any(|(key, _)| key.list == CleanupList::Finally && key.step.scope().is_root())
@@ -69,7 +69,7 @@ pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
 /// The `undo` and `finally` entries that apply and are neither done nor skipped.
 pub fn pending_cleanup_entries(run: &Run) -> Vec<(EntryKey, &CleanupEntry)> {
     let mut out = Vec::new();
-    let keeps_changes = run.past_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
+    let keeps_changes = run.point_of_no_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
     for (state, located) in lists::started_steps(run).into_iter().rev() {
         for list in [CleanupList::Finally, CleanupList::Undo] {
             if !lists::needs_cleanup(state, list) || (list == CleanupList::Undo && keeps_changes) {
@@ -79,7 +79,7 @@ pub fn pending_cleanup_entries(run: &Run) -> Vec<(EntryKey, &CleanupEntry)> {
             let entries = entries
                 .map(|(index, entry)| (EntryKey { step: located.path.clone(), list, index }, entry));
             out.extend(entries.filter(|(key, _)| {
-                let status = run.entries.get(key).map(|state| &state.stage);
+                let status = run.cleanup_entries.get(key).map(|state| &state.status);
                 !matches!(status, Some(StepStatus::Done { .. } | StepStatus::Skipped))
             }));
         }

@@ -46,12 +46,12 @@ pub struct RequestedRunSettings {
     pub labels: Vec<(String, String)>,
     /// The description of the cluster pause that the operator overrode to start this run. A later pause still applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME overridden_pause")]
-    pub pause: Option<String>,
+    #[serde(rename = "pause")]
+    pub overridden_pause: Option<String>,
     /// The end of the maintenance window that the operator overrode to start this run. A later window still applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME overridden_maintenance_end")]
-    pub maintenance: Option<Time>,
+    #[serde(rename = "maintenance")]
+    pub overridden_maintenance_end: Option<Time>,
     /// Whether this is a routine run, such as a backup or drill, even if it was started manually. A routine run is not
     /// a repair, and is cancelled when a repair needs the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -76,8 +76,8 @@ pub struct Plan {
     pub destroys: DestructionLevel,
     /// The members that the run may destroy, if the playbook destroys members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[deprecated(note = "RENAME members_at_risk")]
-    pub destroyed: Vec<MemberName>,
+    #[serde(rename = "destroyed")]
+    pub members_at_risk: Vec<MemberName>,
     /// The time limit of the whole run, excluding approval waits, `undo` and finalizers.
     #[serde(with = "time::duration")]
     pub timeout: Duration,
@@ -97,12 +97,12 @@ pub struct Plan {
     pub nodes: BTreeMap<NodeName, Arc<str>>,
     /// A digest of the members' addresses and directories at planning time. See [`Plan::matches_inventory`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME locations_digest")]
-    pub places: Option<String>,
+    #[serde(rename = "places")]
+    pub locations_digest: Option<String>,
     /// The settings of a manual or scheduled run; `None` if a response started it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME manual_or_scheduled")]
-    pub ordered: Option<RequestedRunSettings>,
+    #[serde(rename = "ordered")]
+    pub manual_or_scheduled: Option<RequestedRunSettings>,
     /// The run's locks, and the nodes that it may disrupt.
     #[serde(default, skip_serializing_if = "RunScope::is_default")]
     pub scope: RunScope,
@@ -137,7 +137,7 @@ impl Plan {
         inventory: &Cluster,
         nodes: Option<&Nodes>,
     ) -> Result<Self, Vec<String>> {
-        if let Some(why) = &playbook.outline.refusal {
+        if let Some(why) = &playbook.summary.refusal {
             let name = &playbook.name;
             return Err(vec![format!("{name} is unsafe: {why}. `quorate check` shows the line")]);
         }
@@ -147,15 +147,15 @@ impl Plan {
             text: playbook.text.clone(),
             digest: playbook.digest.clone(),
             destroys: playbook.destroys,
-            destroyed: Vec::new(),
+            members_at_risk: Vec::new(),
             timeout: playbook.timeout,
             params: BTreeMap::new(),
             alert: None,
             members: inventory.etcd.members.iter().map(|member| member.name.clone()).collect(),
             hosts: plan_hosts(&playbook.params, &given, inventory, nodes),
             nodes: node_uids_in_params(&playbook.params, &given, nodes),
-            places: None,
-            ordered: None,
+            locations_digest: None,
+            manual_or_scheduled: None,
             scope: RunScope::default(),
             steps: playbook.steps.clone(),
             verify: playbook.verify.clone(),
@@ -167,15 +167,15 @@ impl Plan {
             plan.verify = Expr::compile_bool("true", &Schema::default()).ok();
         }
         plan.params = plan.validate_params(&playbook.name, &playbook.params, given)?;
-        plan.destroyed = playbook.members_at_risk(&plan.params);
-        plan.places = Some(plan.data_locations_digest(inventory));
+        plan.members_at_risk = playbook.members_at_risk(&plan.params);
+        plan.locations_digest = Some(plan.data_locations_digest(inventory));
         Ok(plan)
     }
 
     /// Whether the members' addresses, data directories and backup locations in `inventory` are still those that the
     /// run was planned with.
     pub fn matches_inventory(&self, inventory: &Cluster) -> bool {
-        self.places.as_ref().is_none_or(|places| *places == self.data_locations_digest(inventory))
+        self.locations_digest.as_ref().is_none_or(|places| *places == self.data_locations_digest(inventory))
     }
 
     /// Computes [`Self::places`] for this inventory entry. It hashes only plain strings, so that other versions of
@@ -258,7 +258,7 @@ impl Plan {
 
     /// Whether any action in the plan builds a new cluster.
     pub(crate) fn is_rebuild(&self) -> bool {
-        collect_action_calls(&self.steps).iter().any(|call| call.traits.builds)
+        collect_action_calls(&self.steps).iter().any(|call| call.traits.builds_cluster)
     }
 
     /// Whether the run is a scheduled routine that changes etcd's database. Unlike a backup, it obeys pauses and
@@ -269,7 +269,7 @@ impl Plan {
 
     /// Whether the run is one of the cluster's scheduled routines.
     pub fn is_routine(&self) -> bool {
-        self.ordered.as_ref().is_some_and(|settings| settings.is_routine)
+        self.manual_or_scheduled.as_ref().is_some_and(|settings| settings.is_routine)
     }
 
     /// The step at a path; the loop for one of its iterations.

@@ -27,11 +27,11 @@ use crate::rules::playbook::model::{OnError, StepKind, nested_steps};
 
 /// The paths to retry when this parked run is resumed.
 pub fn paths_to_retry(run: &Run) -> Vec<Path> {
-    let broken = run.entries.iter().filter(|(_, state)| state.stage.is_broken());
+    let broken = run.cleanup_entries.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
     if run.unwind.is_some() {
         // During a rollback, retry only broken entries and doubted steps.
         let doubted =
-            run.steps.iter().filter(|(_, state)| matches!(state.stage, StepStatus::Doubted { .. }));
+            run.steps.iter().filter(|(_, state)| matches!(state.status, StepStatus::Doubted { .. }));
         let doubted = doubted.map(|(path, _)| path.clone());
         return sorted_unique(broken.map(|(key, _)| key.step.clone()).chain(doubted).collect());
     }
@@ -47,11 +47,11 @@ pub fn paths_to_retry(run: &Run) -> Vec<Path> {
     }
     // A denied approval parks the run even in a loop with `on_error: continue`.
     let denied_approval = run
-        .ask
+        .approval_request
         .as_ref()
         .filter(|(path, _)| run.approval_failure().is_some() && is_approve_step(run, path));
     paths.extend(denied_approval.map(|(path, _)| path.clone()));
-    if run.unverified.is_some() {
+    if run.verify_failure.is_some() {
         paths.extend(tolerated_failure_retries(run, &Path::root(), None));
     }
     sorted_unique(paths)
@@ -64,14 +64,14 @@ fn sorted_unique(paths: Vec<Path>) -> Vec<Path> {
 /// The position of the point-of-no-return step in the order in which steps started, or `None` if the run has not passed
 /// it. No earlier step is retried.
 fn point_of_no_return_order(run: &Run) -> Option<usize> {
-    run.past_return.as_ref().and_then(|path| run.steps.get(path)).map(|state| state.order)
+    run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path)).map(|state| state.order)
 }
 
 /// Whether the run has passed its point of no return and this path began before it, so that it must not be retried.
 /// False for a step with a cleanup entry that failed or has an unknown result, because only that entry runs again.
 pub(super) fn precedes_point_of_no_return(run: &Run, path: &Path) -> bool {
     let Some(no_return_order) = point_of_no_return_order(run) else { return false };
-    let has_broken_entry = run.entries.iter().any(|(key, state)| key.step == *path && state.stage.is_broken());
+    let has_broken_entry = run.cleanup_entries.iter().any(|(key, state)| key.step == *path && state.status.is_doubted_or_permanently_failed());
     let first = step_states_under(run, path).map(|(_, state)| state.order).min();
     !has_broken_entry && first.is_some_and(|first| first < no_return_order)
 }
@@ -85,7 +85,7 @@ fn step_states_under<'r>(
 }
 
 fn is_done_without_change(state: &StepRun) -> bool {
-    matches!(state.stage, StepStatus::Done { changed: false, .. })
+    matches!(state.status, StepStatus::Done { changed: false, .. })
 }
 
 fn is_approve_step(run: &Run, path: &Path) -> bool {
@@ -98,7 +98,7 @@ fn has_until(run: &Run, path: &Path) -> bool {
 }
 
 fn has_requested_approval(run: &Run, path: &Path) -> bool {
-    run.ask.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path)
+    run.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path)
 }
 
 /// The steps that ran directly before a failed step and changed nothing. They run again, because the failed step
@@ -123,7 +123,7 @@ fn preceding_read_only_steps(run: &Run, failed: &Path) -> Vec<Path> {
 /// not retried if a later step changed something, because that would reorder the repair.
 fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
     let failed = step_states_under(run, scope).filter(|(path, state)| {
-        matches!(state.stage, StepStatus::Failed { last: true, .. }) && Some(*path) != cause
+        matches!(state.status, StepStatus::Failed { last: true, .. }) && Some(*path) != cause
     });
     let mut tolerated: Vec<(Path, Path)> = failed
         .filter_map(|(path, _)| Some((tolerating_ancestor(run, path)?, path.clone())))
@@ -160,7 +160,7 @@ fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> V
         }
         paths.extend(retry_paths_for_failure(run, tolerating_scope, failed_step));
         let stale = later_steps.iter().filter(|(path, state)| {
-            (is_done_without_change(state) || state.stage == StepStatus::Skipped)
+            (is_done_without_change(state) || state.status == StepStatus::Skipped)
                 && !has_requested_approval(run, path)
         });
         let stale = stale.map(|(path, _)| outermost_loop_or_call(path, scope, &loop_or_step));
@@ -180,7 +180,7 @@ fn is_order_independent(run: &Run, path: &Path) -> bool {
 
 /// Whether a step certainly changed nothing. One that may have changed the cluster blocks the retry of earlier steps.
 fn changed_nothing(state: &StepRun) -> bool {
-    match &state.stage {
+    match &state.status {
         StepStatus::Done { changed, .. } => !changed,
         StepStatus::Skipped | StepStatus::Disproved => true,
         StepStatus::Failed { .. } => !state.started,
@@ -239,8 +239,8 @@ fn retry_paths_for_failure(run: &Run, tolerating_scope: &Path, failed_step: &Pat
         let scope = key.step.scope();
         key.list == CleanupList::Finally && scope.is_in(&ended_scope) && failed_step.is_in(&scope)
     };
-    let finalizers: Vec<_> = run.entries.iter().filter(|(key, _)| is_ended_finalizer(key)).collect();
-    if !finalizers.iter().any(|(_, state)| state.stage == StepStatus::Skipped) {
+    let finalizers: Vec<_> = run.cleanup_entries.iter().filter(|(key, _)| is_ended_finalizer(key)).collect();
+    if !finalizers.iter().any(|(_, state)| state.status == StepStatus::Skipped) {
         return vec![ended_scope];
     }
     finalizers
@@ -263,47 +263,47 @@ fn outermost_loop_or_call(path: &Path, scope: &Path, excluded: &Path) -> Path {
 
 /// Resets the run's state so that a journaled retry path runs again.
 pub(super) fn reset_for_retry(run: &mut Run, path: &Path) {
-    let is_broken_entry = |key: &EntryKey, state: &StepRun| key.step == *path && state.stage.is_broken();
-    let has_broken_entry = run.entries.iter().any(|(key, state)| is_broken_entry(key, state));
+    let is_broken_entry = |key: &EntryKey, state: &StepRun| key.step == *path && state.status.is_doubted_or_permanently_failed();
+    let has_broken_entry = run.cleanup_entries.iter().any(|(key, state)| is_broken_entry(key, state));
     if has_broken_entry || run.unwind.is_some() {
-        run.entries.retain(|key, state| !is_broken_entry(key, state));
+        run.cleanup_entries.retain(|key, state| !is_broken_entry(key, state));
         let doubted =
-            run.steps.get_mut(path).filter(|state| matches!(state.stage, StepStatus::Doubted { .. }));
+            run.steps.get_mut(path).filter(|state| matches!(state.status, StepStatus::Doubted { .. }));
         if let Some(state) = doubted.filter(|_| !has_broken_entry) {
-            state.stage = StepStatus::Started;
+            state.status = StepStatus::Started;
         }
         return;
     }
     let is_loop_or_call = run.plan.step(path).and_then(nested_steps).is_some();
-    run.entries.retain(|key, _| !key.step.belongs_to_step(path));
+    run.cleanup_entries.retain(|key, _| !key.step.belongs_to_step(path));
     // If `until` ended a loop that contains the retried path, reopen that loop, so that it evaluates `until` again.
-    run.stopped.retain(|loop_path, _| !path.belongs_to_step(loop_path));
+    run.stopped_loops.retain(|loop_path, _| !path.belongs_to_step(loop_path));
     if is_loop_or_call {
         for other in run.steps.clone().keys().filter(|other| other.belongs_to_step(path)) {
             run.steps.remove_mut(other);
         }
-        run.items.retain(|other, _| !other.belongs_to_step(path));
-        run.stopped.retain(|other, _| !other.belongs_to_step(path));
-        run.calls.retain(|other, _| !other.belongs_to_step(path));
+        run.foreach_items.retain(|other, _| !other.belongs_to_step(path));
+        run.stopped_loops.retain(|other, _| !other.belongs_to_step(path));
+        run.call_params.retain(|other, _| !other.belongs_to_step(path));
         return;
     }
     if is_approve_step(run, path) {
         // Clear the old request, whose answer parked the run, so that a new one is made.
         if has_requested_approval(run, path) {
-            (run.ask, run.approval, run.denied) = (None, None, None);
+            (run.approval_request, run.approval, run.denied) = (None, None, None);
         }
         run.steps.remove_mut(path);
         return;
     }
     let Some(state) = run.steps.get_mut(path) else { return };
-    match &mut state.stage {
+    match &mut state.status {
         StepStatus::Failed { last, .. } => {
             *last = false;
-            state.forgiven = state.attempts;
+            state.attempts_before_resume = state.attempts;
         }
         StepStatus::Doubted { .. } => {
-            state.stage = StepStatus::Started;
-            state.forgiven = state.attempts;
+            state.status = StepStatus::Started;
+            state.attempts_before_resume = state.attempts;
         }
         StepStatus::Done { changed: false, .. } | StepStatus::Skipped => {
             run.steps.remove_mut(path);

@@ -62,8 +62,8 @@ pub struct RunScope {
     pub disrupts: BTreeSet<NodeName>,
     /// Whether quorate returns the run's node to service afterwards. False for a run that an earlier version started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME returns_node_to_service")]
-    pub returns_node: bool,
+    #[serde(rename = "returns_node")]
+    pub returns_node_to_service: bool,
 }
 
 impl Default for RunScope {
@@ -72,7 +72,7 @@ impl Default for RunScope {
         Self {
             locks: [Lock::Cluster, Lock::ControlPlane].into(),
             disrupts: BTreeSet::new(),
-            returns_node: false,
+            returns_node_to_service: false,
         }
     }
 }
@@ -93,14 +93,12 @@ impl RunScope {
     }
 
     /// Whether the run locks the whole cluster or the control plane.
-    #[deprecated(note = "RENAME locks_cluster_or_control_plane")]
-    pub fn is_wide(&self) -> bool {
+    pub fn locks_cluster_or_control_plane(&self) -> bool {
         self.is_exclusive() || self.includes_control_plane()
     }
 
     /// A lock of this scope that keeps a run with the scope `other` from starting.
-    #[deprecated(note = "RENAME conflicting_lock")]
-    pub fn lock_against(&self, other: &Self) -> Option<&Lock> {
+    pub fn conflicting_lock(&self, other: &Self) -> Option<&Lock> {
         let either_locks_cluster = self.is_exclusive() || other.is_exclusive();
         self.locks
             .iter()
@@ -111,7 +109,7 @@ impl RunScope {
 impl ActionCall {
     /// Whether the call needs its run's locks. Reading does not, and nor do notifications and silences.
     pub(crate) fn needs_lock(&self) -> bool {
-        self.traits.changes != ChangeScope::Nothing && !self.traits.is_incidental
+        self.traits.changes != ChangeScope::Nothing && !self.traits.only_affects_notifications
     }
 }
 
@@ -149,7 +147,7 @@ impl Run {
     /// run spent that time in the queue, so it does not count against its timeout.
     pub(crate) fn queued_time(&self, now: Time) -> Duration {
         let first_step = self.steps.values().map(|state| state.started_at).min();
-        let approved_request = self.ask.as_ref().zip(self.approval.as_ref());
+        let approved_request = self.approval_request.as_ref().zip(self.approval.as_ref());
         let after_approval = approved_request.map_or(Duration::ZERO, |((path, _), approval)| {
             self.steps.get(path).map_or(now, |state| state.started_at).since(approval.at)
         });

@@ -73,8 +73,7 @@ impl StepStatus {
     }
 
     /// Whether the step failed permanently or is doubted.
-    #[deprecated(note = "RENAME is_doubted_or_permanently_failed")]
-    pub fn is_broken(&self) -> bool {
+    pub fn is_doubted_or_permanently_failed(&self) -> bool {
         match self {
             Self::Failed { last, .. } => *last,
             Self::Doubted { .. } => true,
@@ -88,22 +87,18 @@ impl StepStatus {
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct StepRun {
     /// The current status.
-    #[deprecated(note = "RENAME status")]
-    pub stage: StepStatus,
+    pub status: StepStatus,
     /// The number of attempts, including those that failed before the action ran.
     pub attempts: u32,
     /// The number of attempts that no longer count against the limit, because an operator resumed the run.
-    #[deprecated(note = "RENAME attempts_before_resume")]
-    pub forgiven: u32,
+    pub attempts_before_resume: u32,
     /// Whether a start was ever journaled. If not, the step cannot have had any effect.
     pub started: bool,
     /// Whether an earlier attempt failed or was interrupted, and so may have taken effect. If a later attempt finds
     /// nothing to do, the step is still recorded as having changed something.
-    #[deprecated(note = "RENAME earlier_attempt_may_have_acted")]
-    pub in_doubt: bool,
+    pub earlier_attempt_may_have_acted: bool,
     /// Whether the step's actual effect was checked during the rollback.
-    #[deprecated(note = "RENAME checked_in_rollback")]
-    pub asked: bool,
+    pub checked_in_rollback: bool,
     /// Whether the step is a point of no return that was started, and no check has shown that it had no effect.
     pub irreversible: bool,
     /// The error of the last attempt, if a check then showed that the attempt had no effect. It is kept here because
@@ -175,8 +170,7 @@ pub struct Run {
     /// The run's ID.
     pub id: RunId,
     /// The positions of the run's records in the journal stream.
-    #[deprecated(note = "RENAME record_positions")]
-    pub places: Vec<u64>,
+    pub record_positions: Vec<u64>,
     /// The incident that triggered the run.
     pub incident: Option<IncidentId>,
     /// The resolved playbook and its targets.
@@ -194,36 +188,28 @@ pub struct Run {
     /// Steps that have begun, by path.
     pub steps: SharedMap<Path, StepRun>,
     /// The `undo` and `finally` entries that have begun.
-    #[deprecated(note = "RENAME cleanup_entries")]
-    pub entries: BTreeMap<EntryKey, StepRun>,
+    pub cleanup_entries: BTreeMap<EntryKey, StepRun>,
     /// The items of loops that have begun.
-    #[deprecated(note = "RENAME foreach_items")]
-    pub items: BTreeMap<Path, Vec<Arc<str>>>,
+    pub foreach_items: BTreeMap<Path, Vec<Arc<str>>>,
     /// The loops that `until` stopped, each with its first skipped item.
-    #[deprecated(note = "RENAME stopped_loops")]
-    pub stopped: BTreeMap<Path, Arc<str>>,
+    pub stopped_loops: BTreeMap<Path, Arc<str>>,
     /// The parameters of calls that have begun.
-    #[deprecated(note = "RENAME call_params")]
-    pub calls: BTreeMap<Path, BTreeMap<String, Value>>,
+    pub call_params: BTreeMap<Path, BTreeMap<String, Value>>,
     /// The members that this run stopped, masked or moved, each with its probe readings from before that. Verdicts use
     /// those readings, so that the run's own work does not look like a member failure.
     pub quiesced: QuiescedMembers,
     /// The open or answered approval request, and the step that made it.
-    #[deprecated(note = "RENAME approval_request")]
-    pub ask: Option<(Path, ApprovalRequest)>,
+    pub approval_request: Option<(Path, ApprovalRequest)>,
     /// The approval, if the request was approved.
     pub approval: Option<GrantedApproval>,
     /// The operator and the reason, if the request was denied or an operator stopped the run.
     pub denied: Option<(String, String)>,
     /// The time that does not count against the run's timeout: approval waits, and everything before the last resume.
-    #[deprecated(note = "RENAME exempt_from_timeout")]
-    pub waited: Duration,
+    pub exempt_from_timeout: Duration,
     /// The ID of the new etcd cluster, if this run created one.
-    #[deprecated(note = "RENAME built_cluster_id")]
-    pub built: Option<EtcdId>,
+    pub built_cluster_id: Option<EtcdId>,
     /// The first point of no return that was started and not disproved.
-    #[deprecated(note = "RENAME point_of_no_return")]
-    pub past_return: Option<Path>,
+    pub point_of_no_return: Option<Path>,
     /// The data loss as known at the point of no return.
     pub loss: Option<Loss>,
     /// The rollback or final cleanup, once it has begun.
@@ -233,13 +219,11 @@ pub struct Run {
     /// Whether `verify` held.
     pub verified: bool,
     /// Why `verify` did not hold in time.
-    #[deprecated(note = "RENAME verify_failure")]
-    pub unverified: Option<Failure>,
+    pub verify_failure: Option<Failure>,
     /// The outcome, first error and end time of a finished run.
     pub finished: Option<(Outcome, Option<Failure>, Time)>,
     /// When the open approval request was made. `None` if none is open.
-    #[deprecated(note = "RENAME request_open_since")]
-    pub(super) asked_at: Option<Time>,
+    pub(super) request_open_since: Option<Time>,
     /// When each approval request was made. Empty in a summary.
     pub(super) requested_at: Vec<Time>,
     /// The total time for which earlier approval requests were open. Zero in a summary.
@@ -265,7 +249,7 @@ impl Run {
     ) -> Self {
         Self {
             id,
-            places: Vec::new(),
+            record_positions: Vec::new(),
             incident,
             plan,
             mode,
@@ -274,24 +258,24 @@ impl Run {
             at,
             version: 1,
             steps: SharedMap::new_sync(),
-            entries: BTreeMap::new(),
-            items: BTreeMap::new(),
-            stopped: BTreeMap::new(),
-            calls: BTreeMap::new(),
+            cleanup_entries: BTreeMap::new(),
+            foreach_items: BTreeMap::new(),
+            stopped_loops: BTreeMap::new(),
+            call_params: BTreeMap::new(),
             quiesced: QuiescedMembers::new(),
-            ask: None,
+            approval_request: None,
             approval: None,
             denied: None,
-            waited: Duration::ZERO,
-            built: None,
-            past_return: None,
+            exempt_from_timeout: Duration::ZERO,
+            built_cluster_id: None,
+            point_of_no_return: None,
             loss: None,
             unwind: None,
             parked: None,
             verified: false,
-            unverified: None,
+            verify_failure: None,
             finished: None,
-            asked_at: None,
+            request_open_since: None,
             requested_at: Vec::new(),
             removed_before_resume: BTreeSet::new(),
             approval_waited: Duration::ZERO,
@@ -322,7 +306,7 @@ impl Run {
     /// Whether a step only affects notifications.
     fn only_affects_notifications(&self, step: &Path) -> bool {
         let kind = self.plan.step(step).map(|step| &step.kind);
-        matches!(kind, Some(StepKind::Action(call)) if call.traits.is_incidental)
+        matches!(kind, Some(StepKind::Action(call)) if call.traits.only_affects_notifications)
     }
 
     /// The steps that have begun, except those that only affect notifications.
@@ -335,8 +319,8 @@ impl Run {
 
     /// The items of a loop, except those that `until` skipped.
     pub fn loop_items(&self, loop_path: &Path) -> impl Iterator<Item = &Arc<str>> {
-        let first_skipped = self.stopped.get(loop_path);
-        let items = self.items.get(loop_path).into_iter().flatten();
+        let first_skipped = self.stopped_loops.get(loop_path);
+        let items = self.foreach_items.get(loop_path).into_iter().flatten();
         items.take_while(move |item| Some(*item) != first_skipped)
     }
 
@@ -346,8 +330,8 @@ impl Run {
             first.is_some_and(|(path, _)| path.is_in(scope))
         }
         is_first_in_scope(self.steps.range(scope..).next(), scope)
-            || is_first_in_scope(self.items.range(scope..).next(), scope)
-            || is_first_in_scope(self.calls.range(scope..).next(), scope)
+            || is_first_in_scope(self.foreach_items.range(scope..).next(), scope)
+            || is_first_in_scope(self.call_params.range(scope..).next(), scope)
     }
 
     /// Whether the run is waiting for approval and has not changed the cluster.
@@ -357,14 +341,14 @@ impl Run {
 
     /// Whether an approval request is open.
     pub fn is_awaiting_approval(&self) -> bool {
-        self.asked_at.is_some() && self.parked.is_none()
+        self.request_open_since.is_some() && self.parked.is_none()
     }
 
     /// When the open request would have expired without its renewals. It identifies the request.
     pub fn first_request_expiry(&self) -> Option<Time> {
-        let (_, request) = self.ask.as_ref()?;
+        let (_, request) = self.approval_request.as_ref()?;
         let first = self.approval_request_times().last().copied();
-        let extension = self.asked_at.zip(first).map(|(last, first)| last.since(first));
+        let extension = self.request_open_since.zip(first).map(|(last, first)| last.since(first));
         Some(request.until.before(extension.unwrap_or_default()))
     }
 
@@ -376,7 +360,7 @@ impl Run {
     /// Whether the run has started an action for which `is_wanted` returns true, given the action's name and what it
     /// changes. A step is ignored if its only attempt was shown to have had no effect.
     pub fn has_called(&self, is_wanted: impl Fn(&str, ChangeScope) -> bool) -> bool {
-        let had_no_effect = |state: &StepRun| state.stage == StepStatus::Disproved && state.attempts == 1;
+        let had_no_effect = |state: &StepRun| state.status == StepStatus::Disproved && state.attempts == 1;
         let started = self.steps.iter().filter(|(_, state)| state.started && !had_no_effect(state));
         let mut kinds = started.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
         kinds.any(|kind| matches!(kind, StepKind::Action(call) if is_wanted(call.action.as_str(), call.traits.changes)))
@@ -385,7 +369,7 @@ impl Run {
     /// A started step whose action matches `is_wanted` and may have taken effect. A step does not count if its only
     /// attempt was refused or found nothing to do.
     pub fn step_with_possible_effect(&self, is_wanted: impl Fn(&str) -> bool) -> Option<&Path> {
-        let did_nothing = |state: &StepRun| match &state.stage {
+        let did_nothing = |state: &StepRun| match &state.status {
             StepStatus::Done { changed, .. } => !changed,
             StepStatus::Failed { failure, .. } => {
                 failure.did_nothing || failure.kind == ErrorKind::Denied
@@ -409,7 +393,7 @@ impl Run {
         let done = self
             .steps
             .iter()
-            .filter(|(_, state)| matches!(state.stage, StepStatus::Done { changed: true, .. }));
+            .filter(|(_, state)| matches!(state.status, StepStatus::Done { changed: true, .. }));
         done.map(|(path, _)| path).find(|path| {
             let step =
                 self.plan.step(path).filter(|it| it.undo.is_empty() && it.finally.is_empty());
@@ -449,8 +433,8 @@ impl Run {
         if let Some((by, reason)) = &self.denied {
             return Some(Failure::new(ErrorKind::Denied, format!("denied by {by}: {reason}")));
         }
-        let (step, _) = self.ask.as_ref().filter(|_| self.approval.is_none())?;
-        match &self.steps.get(step)?.stage {
+        let (step, _) = self.approval_request.as_ref().filter(|_| self.approval.is_none())?;
+        match &self.steps.get(step)?.status {
             StepStatus::Failed { failure, .. } => {
                 let message = format!("step {step}: {}", failure.message);
                 Some(Failure::new(failure.kind, message))
@@ -473,7 +457,7 @@ impl Run {
     /// still exit.
     pub fn repeats_automatically(&self, path: &Path) -> bool {
         let step = self.plan.step(path).map(|step| &step.kind);
-        let repeats = matches!(step, Some(StepKind::Action(call)) if call.traits.repeats);
+        let repeats = matches!(step, Some(StepKind::Action(call)) if call.traits.is_safe_to_repeat);
         repeats && self.unwind.is_none()
     }
 
@@ -481,19 +465,19 @@ impl Run {
     /// return, which harms neither a running member nor its data.
     pub fn repeats_on_resume(&self, path: &Path) -> bool {
         let step = self.plan.step(path).map(|step| &step.kind);
-        let starts_member = matches!(step, Some(StepKind::Action(call)) if call.traits.releases);
-        starts_member && self.past_return.is_some() && self.unwind.is_none()
+        let starts_member = matches!(step, Some(StepKind::Action(call)) if call.traits.returns_member_to_service);
+        starts_member && self.point_of_no_return.is_some() && self.unwind.is_none()
     }
 
     /// The run's working time up to `now`, excluding waits for an operator.
     pub fn working_time(&self, now: Time) -> Duration {
-        let waiting = self.asked_at.map_or(Duration::ZERO, |open_since| now.since(open_since));
-        now.since(self.started_at).saturating_sub(self.waited).saturating_sub(waiting)
+        let waiting = self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since));
+        now.since(self.started_at).saturating_sub(self.exempt_from_timeout).saturating_sub(waiting)
     }
 
     /// The time up to `now` for which the run's approval requests were open.
     pub fn approval_time(&self, now: Time) -> Duration {
-        self.approval_waited + self.asked_at.map_or(Duration::ZERO, |open_since| now.since(open_since))
+        self.approval_waited + self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since))
     }
 
     /// When the run requested approval, oldest first.
@@ -527,12 +511,12 @@ impl Run {
 impl StepRun {
     pub(super) fn new(at: Time, order: usize) -> Self {
         Self {
-            stage: StepStatus::Started,
+            status: StepStatus::Started,
             attempts: 0,
-            forgiven: 0,
+            attempts_before_resume: 0,
             started: false,
-            in_doubt: false,
-            asked: false,
+            earlier_attempt_may_have_acted: false,
+            checked_in_rollback: false,
             irreversible: false,
             failure: None,
             args: Json::Null,
@@ -552,7 +536,7 @@ impl StepRun {
 
     /// The output of the step's action, or `None` unless the step has succeeded.
     pub fn output(&self) -> Option<&Json> {
-        match &self.stage {
+        match &self.status {
             StepStatus::Done { output, .. } => Some(output),
             StepStatus::Started
             | StepStatus::Skipped
@@ -564,11 +548,11 @@ impl StepRun {
 
     /// Whether an operator has resumed the step since its last attempt.
     pub fn is_resumed_since_attempt(&self) -> bool {
-        self.forgiven > 0 && self.forgiven == self.attempts
+        self.attempts_before_resume > 0 && self.attempts_before_resume == self.attempts
     }
 
     /// The number of the next attempt, counting only those that count against the limit.
     pub fn next_attempt_number(&self) -> u32 {
-        self.attempts - self.forgiven.min(self.attempts) + 1
+        self.attempts - self.attempts_before_resume.min(self.attempts) + 1
     }
 }

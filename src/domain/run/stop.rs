@@ -23,12 +23,12 @@ pub(crate) fn event(by: &str, reason: String) -> RunEvent {
 impl Run {
     /// Whether an operator can stop the run: it is active, not already rolling back, and before its point of no return.
     pub fn can_stop(&self) -> bool {
-        self.is_active() && self.past_return.is_none() && self.unwind.is_none()
+        self.is_active() && self.point_of_no_return.is_none() && self.unwind.is_none()
     }
 
     /// True if an operator stopped the run. False if an operator only denied its approval request, which also sets
     /// `denied`.
     pub fn is_stopped(&self) -> bool {
-        self.denied.is_some() && (self.approval.is_some() || self.ask.is_none())
+        self.denied.is_some() && (self.approval.is_some() || self.approval_request.is_none())
     }
 }

@@ -25,8 +25,8 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     id: RunId,
-    #[deprecated(note = "RENAME record_positions")]
-    places: Vec<u64>,
+    #[serde(rename = "places")]
+    record_positions: Vec<u64>,
     incident: Option<IncidentId>,
     playbook: PlaybookName,
     cluster: ClusterName,
@@ -38,27 +38,27 @@ pub struct Summary {
     at: Time,
     version: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME approval_request")]
-    ask: Option<(Path, ApprovalRequest)>,
+    #[serde(rename = "ask")]
+    approval_request: Option<(Path, ApprovalRequest)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     approval: Option<GrantedApproval>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     denied: Option<(String, String)>,
     #[serde(with = "time::duration")]
-    #[deprecated(note = "RENAME exempt_from_timeout")]
-    waited: Duration,
+    #[serde(rename = "waited")]
+    exempt_from_timeout: Duration,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME built_cluster_id")]
-    built: Option<EtcdId>,
+    #[serde(rename = "built")]
+    built_cluster_id: Option<EtcdId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME point_of_no_return")]
-    past_return: Option<Path>,
+    #[serde(rename = "past_return")]
+    point_of_no_return: Option<Path>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     parked: Option<Parked>,
     verified: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME verify_failure")]
-    unverified: Option<Failure>,
+    #[serde(rename = "unverified")]
+    verify_failure: Option<Failure>,
     finished: Option<(Outcome, Option<Failure>, Time)>,
 }
 
@@ -73,7 +73,7 @@ impl From<&Run> for Summary {
     fn from(run: &Run) -> Self {
         Self {
             id: run.id,
-            places: run.places.clone(),
+            record_positions: run.record_positions.clone(),
             incident: run.incident,
             playbook: run.plan.playbook.clone(),
             cluster: run.plan.cluster.clone(),
@@ -85,19 +85,19 @@ impl From<&Run> for Summary {
             at: run.at,
             version: run.version,
             // A deletion can list thousands of objects.
-            ask: run.ask.as_ref().map(|(step, ask)| {
+            approval_request: run.approval_request.as_ref().map(|(step, ask)| {
                 let mut ask = ApprovalRequest { changes: Vec::new(), ..ask.clone() };
                 ask.listing.phases = Vec::new();
                 (step.clone(), ask)
             }),
             approval: run.approval.clone(),
             denied: run.denied.clone(),
-            waited: run.waited,
-            built: run.built,
-            past_return: run.past_return.clone(),
+            exempt_from_timeout: run.exempt_from_timeout,
+            built_cluster_id: run.built_cluster_id,
+            point_of_no_return: run.point_of_no_return.clone(),
             parked: run.parked.clone(),
             verified: run.verified,
-            unverified: run.unverified.clone(),
+            verify_failure: run.verify_failure.clone(),
             finished: run.finished.clone(),
         }
     }
@@ -110,7 +110,7 @@ impl From<Summary> for Run {
             cluster: summary.cluster,
             digest: summary.digest,
             destroys: summary.destroys,
-            destroyed: Vec::new(),
+            members_at_risk: Vec::new(),
             text: String::new(),
             timeout: Duration::ZERO,
             params: BTreeMap::new(),
@@ -118,8 +118,8 @@ impl From<Summary> for Run {
             members: Vec::new(),
             hosts: Vec::new(),
             nodes: BTreeMap::new(),
-            places: None,
-            ordered: None,
+            locations_digest: None,
+            manual_or_scheduled: None,
             scope: RunScope::default(),
             steps: Vec::new(),
             verify: None,
@@ -127,18 +127,18 @@ impl From<Summary> for Run {
             is_legacy: false,
         };
         Self {
-            places: summary.places,
+            record_positions: summary.record_positions,
             version: summary.version,
             at: summary.at,
-            ask: summary.ask,
+            approval_request: summary.approval_request,
             approval: summary.approval,
             denied: summary.denied,
-            waited: summary.waited,
-            built: summary.built,
-            past_return: summary.past_return,
+            exempt_from_timeout: summary.exempt_from_timeout,
+            built_cluster_id: summary.built_cluster_id,
+            point_of_no_return: summary.point_of_no_return,
             parked: summary.parked,
             verified: summary.verified,
-            unverified: summary.unverified,
+            verify_failure: summary.verify_failure,
             finished: summary.finished,
             ..Self::new(
                 summary.id,

@@ -95,15 +95,15 @@ fn plan_of(playbook: &Playbook) -> Plan {
         text: playbook.text.clone(),
         digest: playbook.digest.clone(),
         destroys: playbook.destroys,
-        destroyed: Vec::new(),
+        members_at_risk: Vec::new(),
         timeout: playbook.timeout,
         params: [].into(),
         alert: None,
         members: vec!["m1".into(), "m2".into(), "m3".into()],
         hosts: vec!["h1".into()],
         nodes: [].into(),
-        places: None,
-        ordered: None,
+        locations_digest: None,
+        manual_or_scheduled: None,
         scope: super::scope::RunScope::default(),
         steps: playbook.steps.clone(),
         verify: playbook.verify.clone(),
@@ -221,7 +221,7 @@ fn entry_key(path: &str, list: CleanupList, index: usize) -> EntryKey {
 }
 
 fn entry_started(run: &Run, entry: EntryKey) -> RunEvent {
-    let attempt = run.entries.get(&entry).map_or(0, |row| row.attempts) + 1;
+    let attempt = run.cleanup_entries.get(&entry).map_or(0, |row| row.attempts) + 1;
     RunEvent::EntryStarted { entry, attempt, args: json!({}), before: Json::Null }
 }
 

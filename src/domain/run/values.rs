@@ -74,7 +74,7 @@ fn collect_variables(
         if let (StepKind::Foreach { item: name, .. }, Some(item)) = (&step.kind, &seg.item) {
             path = path.iteration(Arc::clone(item));
             collector.variables.insert(name.clone(), Value::Str(Arc::clone(item)));
-        } else if let Some(params) = run.calls.get(&path) {
+        } else if let Some(params) = run.call_params.get(&path) {
             collector = VariableCollector::new(params);
         }
         steps = nested_steps(step).unwrap_or_default();
@@ -136,7 +136,7 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
         StepKind::Foreach { steps, .. } => {
             let mut finished: BTreeMap<Arc<str>, Value> = BTreeMap::new();
             let (mut failed, mut why, mut kind) = (Vec::new(), Vec::new(), Vec::new());
-            for item in run.items.get(path)? {
+            for item in run.foreach_items.get(path)? {
                 let scope = path.iteration(Arc::clone(item));
                 match scope_completion(run, steps, &scope) {
                     CompletionStatus::Failed => {
@@ -158,7 +158,7 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
             Some(Value::map(fields))
         }
         StepKind::Call { steps, .. } => {
-            run.calls.get(path)?;
+            run.call_params.get(path)?;
             let is_finished = scope_completion(run, steps, path) == CompletionStatus::Finished;
             is_finished.then(|| Value::map([("output", scope_outputs(run, steps, path))]))
         }
@@ -181,7 +181,7 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
 /// The failure of the first step in a scope that failed permanently.
 fn failure_in<'r>(run: &'r Run, scope: &Path) -> Option<&'r Failure> {
     let steps_in_scope = run.steps.range(scope..).take_while(|(path, _)| path.is_in(scope));
-    let failed = steps_in_scope.filter_map(|(_, state)| match &state.stage {
+    let failed = steps_in_scope.filter_map(|(_, state)| match &state.status {
         StepStatus::Failed { failure, last: true } => Some((state.order, failure)),
         StepStatus::Failed { .. }
         | StepStatus::Started
@@ -223,7 +223,7 @@ fn scope_completion(run: &Run, steps: &[Step], scope: &Path) -> CompletionStatus
 fn step_completion(run: &Run, step: &Step, path: &Path) -> CompletionStatus {
     let continues_on_error = step.on_error == OnError::Continue;
     let status_on_failure = if continues_on_error { CompletionStatus::Finished } else { CompletionStatus::Failed };
-    match run.steps.get(path).map(|state| &state.stage) {
+    match run.steps.get(path).map(|state| &state.status) {
         Some(StepStatus::Done { .. } | StepStatus::Skipped) => return CompletionStatus::Finished,
         Some(StepStatus::Failed { last: true, .. }) => return status_on_failure,
         Some(
@@ -250,10 +250,10 @@ fn step_completion(run: &Run, step: &Step, path: &Path) -> CompletionStatus {
 
 /// The iterations of a loop, or the scope of a call; `None` where it has not begun.
 fn nested_scopes(run: &Run, path: &Path) -> Option<Vec<Path>> {
-    if run.calls.contains_key(path) {
+    if run.call_params.contains_key(path) {
         return Some(vec![path.clone()]);
     }
-    run.items.get(path)?;
+    run.foreach_items.get(path)?;
     Some(run.loop_items(path).map(|item| path.iteration(Arc::clone(item))).collect())
 }
 

@@ -39,7 +39,7 @@ pub(super) fn check_hash_majority(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
 /// data. A new member copies the leader, which could give corrupt data a majority.
 pub(super) fn check_no_corrupt_voter(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     // A rebuilt cluster has only its survivor's data. Its alarm came with the snapshot.
-    if facts.run.built.is_some() || !is_alarm_raised(facts)? {
+    if facts.run.built_cluster_id.is_some() || !is_alarm_raised(facts)? {
         return Ok(());
     }
     let Some(corrupt) = corrupt_member(facts)? else { return Ok(()) };

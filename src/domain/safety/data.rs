@@ -173,7 +173,7 @@ fn check_pod_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheck
         .iter()
         .filter(|(path, _)| path.segs().iter().any(|seg| seg.item.as_deref() == Some(member)));
     let failure = { member_steps }.find_map(|(_, step_run)| {
-        if let StepStatus::Failed { failure, last: true } = &step_run.stage {
+        if let StepStatus::Failed { failure, last: true } = &step_run.status {
             Some(failure)
         } else {
             None
@@ -206,7 +206,7 @@ pub(super) fn check_data_not_replaced(facts: &SafetyCheckInput<'_>) -> SafetyChe
     for voter in facts.voters()? {
         let state = facts.member_state(voter)?;
         let is_given_up = state.permanence.is_some() && facts.has_data(voter)?;
-        let Some(why) = state.replaced.as_ref() else { continue };
+        let Some(why) = state.data_replaced_reason.as_ref() else { continue };
         if voter == member || !(etcd.has_quorum() || is_given_up) {
             return refuse(format!(
                 "{voter} must not vote: {why}. If someone is restoring the cluster, let them start it. Otherwise stop \
@@ -236,10 +236,10 @@ pub(super) fn check_data_not_replaced(facts: &SafetyCheckInput<'_>) -> SafetyChe
 pub(super) fn check_members_agree(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     let since_last_change = facts.history.all().rev().take_while(|attempt| {
         let traits = &attempt.call.traits;
-        !traits.releases && traits.changes != ChangeScope::Membership
+        !traits.returns_member_to_service && traits.changes != ChangeScope::Membership
     });
     let mut comparisons = since_last_change.filter(|attempt| attempt.role == Some(Role::Compare));
-    let comparison = match (comparisons.find_map(|attempt| attempt.step_run.output()), facts.run.built) {
+    let comparison = match (comparisons.find_map(|attempt| attempt.step_run.output()), facts.run.built_cluster_id) {
         (Some(output), _) => output,
         (None, Some(cluster_id)) => {
             facts.try_read(SafetyRead::Comparison(cluster_id))?.as_ref().map_err(|failure| {
@@ -256,7 +256,7 @@ pub(super) fn check_members_agree(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
         }
     };
     if comparison["equal"] == true
-        && (comparison["sentinel_read"] == true || facts.run.built.is_none())
+        && (comparison["sentinel_read"] == true || facts.run.built_cluster_id.is_none())
     {
         return Ok(());
     }

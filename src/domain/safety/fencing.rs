@@ -134,7 +134,7 @@ fn has_host_answered(facts: &SafetyCheckInput<'_>, member: &str) -> bool {
     });
     let includes_member = |names: &Vec<serde_json::Value>| names.iter().any(|name| name == member);
     facts.history.of_member(member).next().is_some()
-        || run.ask.as_ref().is_some_and(|(_, request)| request.reachable.contains(member))
+        || run.approval_request.as_ref().is_some_and(|(_, request)| request.reachable.contains(member))
         || approvals.any(|(_, step_run)| {
             step_run.output().and_then(|out| out["reachable"].as_array()).is_some_and(includes_member)
         })
@@ -189,7 +189,7 @@ pub(super) fn check_quorum_still_lost(facts: &SafetyCheckInput<'_>) -> SafetyChe
 }
 
 pub(super) fn check_start_is_irreversible(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
-    if facts.subject.is_irreversible || facts.run.past_return.is_some() {
+    if facts.subject.is_irreversible || facts.run.point_of_no_return.is_some() {
         return Ok(());
     }
     refuse(

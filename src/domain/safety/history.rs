@@ -44,7 +44,7 @@ impl<'r> AttemptedAction<'r> {
 
     /// Whether it may have had an effect.
     pub(super) fn may_have_acted(self) -> bool {
-        self.step_run.started && self.step_run.stage != StepStatus::Disproved
+        self.step_run.started && self.step_run.status != StepStatus::Disproved
     }
 }
 
@@ -61,7 +61,7 @@ impl<'r> ActionHistory<'r> {
     pub(crate) const WAL_FIELD: &'static str = "wal";
 
     pub(crate) fn of(run: &'r Run, catalogue: &Catalogue) -> Self {
-        let attempts = run.steps.iter().filter(|(_, step_run)| step_run.stage != StepStatus::Skipped);
+        let attempts = run.steps.iter().filter(|(_, step_run)| step_run.status != StepStatus::Skipped);
         let attempts = attempts.filter_map(|(path, step_run)| {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
             let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
@@ -169,7 +169,7 @@ impl<'r> ActionHistory<'r> {
 
     /// The step that chose the survivor.
     pub(super) fn survivor_choice_step(&self) -> Option<AttemptedAction<'r>> {
-        self.all().find(|attempt| attempt.call.traits.chooses && attempt.step_run.output().is_some())
+        self.all().find(|attempt| attempt.call.traits.selects_survivor && attempt.step_run.output().is_some())
     }
 
     /// Whether a step ran before the survivor was chosen.
@@ -180,7 +180,7 @@ impl<'r> ActionHistory<'r> {
     /// Whether a member may have a WAL: the run tried to read it, and the result was anything but "not found".
     pub(crate) fn may_have_wal(&self, member: &str) -> bool {
         self.of_member(member).any(|attempt| {
-            let is_absent = matches!(&attempt.step_run.stage, StepStatus::Failed { failure, .. } if failure.kind == ErrorKind::NotFound);
+            let is_absent = matches!(&attempt.step_run.status, StepStatus::Failed { failure, .. } if failure.kind == ErrorKind::NotFound);
             attempt.role == Some(Role::ReadWal) && !is_absent
         })
     }
@@ -216,14 +216,14 @@ impl<'r> ActionHistory<'r> {
         self.restored_data_swap_step().is_some_and(|swap| {
             let mut later = self.all().filter(|attempt| attempt.step_run.order > swap.step_run.order);
             later.any(|attempt| {
-                attempt.may_have_acted() && attempt.call.traits.releases && attempt.member() == swap.member()
+                attempt.may_have_acted() && attempt.call.traits.returns_member_to_service && attempt.member() == swap.member()
             })
         })
     }
 
     /// Whether the run rebuilds the cluster while keeping its ID.
     pub(super) fn is_forced_new_cluster(&self) -> bool {
-        self.all().any(|attempt| attempt.call.traits.builds && attempt.step_run.args["by"] == "force")
+        self.all().any(|attempt| attempt.call.traits.builds_cluster && attempt.step_run.args["by"] == "force")
     }
 
     /// The step that last captured a member's data: its last snapshot, or, if that was taken from a scratch copy, the

@@ -37,7 +37,7 @@ pub(super) fn check_not_a_voter(facts: &SafetyCheckInput<'_>) -> SafetyCheckResu
     let state = facts.member_state(member)?;
     // Once this run has created a new cluster, the member's probed state still describes the old one. It then cannot
     // show that the member's data is safe to move aside.
-    let is_state_current = facts.has_host_access() && run.built.is_none();
+    let is_state_current = facts.has_host_access() && run.built_cluster_id.is_none();
     if etcd.voters.is_empty() {
         let problem = if etcd.lacks_quorum() {
             "the cluster has no quorum"

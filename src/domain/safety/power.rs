@@ -202,7 +202,7 @@ pub(super) fn check_attested_off(facts: &SafetyCheckInput<'_>) -> SafetyCheckRes
     }
     let nodes = facts.nodes.ok_or(UnmetCheck::NeedsNodes)?;
     match nodes.and_then(|nodes| nodes.nodes.get(node)) {
-        Some(state) if state.is_silent() => check_machine_off(facts),
+        Some(state) if state.is_kubelet_unresponsive() => check_machine_off(facts),
         Some(state) if state.verdict != NodeVerdict::Unknown => {
             refuse(format!("The kubelet of {node} reports again, so its attestation has ended"))
         }
@@ -214,7 +214,7 @@ pub(super) fn check_may_power_on(facts: &SafetyCheckInput<'_>) -> SafetyCheckRes
     let host = facts.subject_host().unwrap_or_default();
     is_identified(facts, host, &facts.power_of(host)?)?;
     if facts.has_member_on(host)
-        && let Some(why) = facts.machines.member_keeping_off(host, facts.etcd_judgement()?)
+        && let Some(why) = facts.machines.member_reason_to_stay_off(host, facts.etcd_judgement()?)
     {
         return refuse(format!(
             "{host} stays off, because {why}. Its old data could form a second cluster. Switch it on yourself once \

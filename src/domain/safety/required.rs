@@ -53,11 +53,11 @@ pub(crate) fn checks_before_action(
     if step.starts_emptied_survivor() {
         checks.push(Check::DataInPlace);
     }
-    if action.traits.builds {
+    if action.traits.builds_cluster {
         subject.database =
             history.survivor_choice_field("bytes").and_then(serde_json::Value::as_i64);
     }
-    if run.steps.get(&located.path).is_some_and(|step_run| step_run.started && step_run.stage != StepStatus::Disproved)
+    if run.steps.get(&located.path).is_some_and(|step_run| step_run.started && step_run.status != StepStatus::Disproved)
     {
         checks.retain(|check| CHECKS_ON_RETRY.contains(check));
     }
@@ -66,7 +66,7 @@ pub(crate) fn checks_before_action(
 
 /// The checks that must pass before a run succeeds.
 pub(crate) fn checks_before_success(run: &Run) -> &'static [Check] {
-    if run.built.is_some() { &[Check::SingleCluster, Check::MembersAgree] } else { &[] }
+    if run.built_cluster_id.is_some() { &[Check::SingleCluster, Check::MembersAgree] } else { &[] }
 }
 
 /// The member whose WAL position the engine must read and journal before this action, if any. That is needed when a
@@ -106,7 +106,7 @@ impl PendingAction<'_> {
     /// Whether the step starts or unmasks the restored member, or is a point of no return while the restored data is in
     /// place. False once that member may have started.
     fn activates_restored_member(&self) -> bool {
-        let starts = self.action.traits.releases || self.role == Some(Role::Unmask);
+        let starts = self.action.traits.returns_member_to_service || self.role == Some(Role::Unmask);
         self.history.restored_member().is_some_and(|restored| {
             !self.history.may_have_started_restored()
                 && (self.step.irreversible || (starts && restored == self.member()))
@@ -118,7 +118,7 @@ impl PendingAction<'_> {
         let member = self.member();
         let mut moves = self.history.of_member(member).filter(|attempt| attempt.step_run.output().is_some());
         let last = moves.rfind(|attempt| matches!(attempt.role, Some(Role::MoveOut | Role::MoveIn)));
-        self.action.traits.releases
+        self.action.traits.returns_member_to_service
             && self.is_rebuilding()
             && self.history.survivor() == Some(member)
             && last.is_some_and(|attempt| attempt.role == Some(Role::MoveOut))
@@ -131,7 +131,7 @@ impl PendingAction<'_> {
 
     fn activation_checks(&self) -> Vec<Check> {
         applicable_checks([
-            (Check::StartIsFinal, self.action.traits.releases),
+            (Check::StartIsFinal, self.action.traits.returns_member_to_service),
             (Check::OthersFenced, true),
             (Check::LogsUnchanged, true),
             (Check::ForceIsSafe, self.history.is_forced_new_cluster()),
@@ -158,7 +158,7 @@ impl PendingAction<'_> {
             }
             Role::MoveOut if self.is_rebuilding() => vec![Check::DataAccountedFor],
             Role::MoveOut => {
-                let is_permanent = self.run.past_return.is_some() || self.step.undo.is_empty();
+                let is_permanent = self.run.point_of_no_return.is_some() || self.step.undo.is_empty();
                 applicable_checks([(Check::NotAVoter, is_permanent)])
             }
             Role::AddLearner => applicable_checks([
@@ -227,7 +227,7 @@ impl PendingAction<'_> {
             ]);
         }
         let plan = &self.run.plan;
-        let restarts = has_action(&plan.steps, &|call| call.traits.releases)
+        let restarts = has_action(&plan.steps, &|call| call.traits.returns_member_to_service)
             && !has_action(&plan.steps, &|call| call.traits.changes == ChangeScope::Membership);
         applicable_checks([
             // After a rebuild, the member to stop may belong to an old majority that has returned and accepts writes.

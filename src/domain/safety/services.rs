@@ -144,7 +144,7 @@ fn cannot_start_empty(facts: &SafetyCheckInput<'_>, member: &str) -> Result<bool
     let state = facts.member_state(member)?;
     Ok(state.alive == Some(true)
         || facts.run.keeps_down(&member.into())
-        || (!state.closed && facts.is_attested(member)?))
+        || (!state.is_address_vacant && facts.is_attested(member)?))
 }
 
 pub(super) fn check_node_still_down(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {

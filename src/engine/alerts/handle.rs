@@ -58,8 +58,8 @@ impl IntakeHandle {
 
     /// Updates which of a cluster's alerts are firing or silenced, from the list that its Alertmanager returned.
     pub fn reconcile(&self, cluster: ClusterName, request: ListRequest, listed: Vec<AlertState>) {
-        if request.delivers {
-            self.table.record_arrival(request.asked);
+        if request.counts_as_delivery {
+            self.table.record_arrival(request.requested_at);
         }
         self.orders.submit(|orders| orders.lists.insert(cluster, (request, listed)));
     }

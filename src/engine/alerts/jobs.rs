@@ -175,7 +175,7 @@ impl IntakeJobs {
             let piece = listing.listed.by_ref().take(ALERTS_PER_LOCK);
             let ours = piece.filter(|state| match roll.owner_id_for_labels(&state.labels) {
                 // Such an alert opens nothing, but `doctor` names it and the label.
-                OwnerId::NONE if listing.request.delivers => {
+                OwnerId::NONE if listing.request.counts_as_delivery => {
                     !roll.owners.missing_labels(&state.labels).is_empty()
                 }
                 owner => owner == listing.owner,
@@ -187,13 +187,13 @@ impl IntakeJobs {
             let piece = table.next_batch(Some(listing.owner), listing.missing.after);
             let ids = piece.iter().map(|alert| alert.id);
             let missing: Vec<i64> = ids.filter(|id| !listing.present.contains(id)).collect();
-            merge.resolve_unlisted(&missing, listing.request.asked);
+            merge.resolve_unlisted(&missing, listing.request.requested_at);
             if let Some(last) = piece.last() {
                 listing.missing.after = Some(last.id);
                 self.listing = Some(listing);
-            } else if listing.request.delivers && listing.owner != OwnerId::NONE {
+            } else if listing.request.counts_as_delivery && listing.owner != OwnerId::NONE {
                 (listing.owner, listing.missing) = (OwnerId::NONE, AlertScanCursor::default());
-                listing.request.asked = listing.request.asked.before(UNMATCHED_RESOLVE_DELAY);
+                listing.request.requested_at = listing.request.requested_at.before(UNMATCHED_RESOLVE_DELAY);
                 self.listing = Some(listing);
             }
         }

@@ -147,5 +147,5 @@ fn receipt_accepting(accepted: usize) -> Receipt {
 
 /// The request for a list that only updates the state of delivered alerts.
 fn asked_at(asked: Time) -> ListRequest {
-    ListRequest { asked, delivers: false }
+    ListRequest { requested_at: asked, counts_as_delivery: false }
 }

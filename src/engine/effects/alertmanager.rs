@@ -44,7 +44,7 @@ impl EffectRunner {
             self.spawn_silence_read(cell, target.clone(), asked, cell_cancel);
         }
         let (cluster, target, intake) = (cell.name().clone(), target.clone(), intake.clone());
-        let request = ListRequest { asked, delivers: cell.inventory().polls_alerts };
+        let request = ListRequest { requested_at: asked, counts_as_delivery: cell.inventory().polls_alerts };
         let work = async move {
             match target.alerts().await {
                 Some(Ok(mut alerts)) => {
@@ -130,7 +130,7 @@ fn select_silences(cluster: &Cluster, listed: SilenceList, asked: Time) -> Silen
         Ok((all, asked)) => {
             let silences =
                 all.iter().filter(|it| it.may_overlap(&cluster.matches)).cloned().collect();
-            let known = KnownSilences { silences, asked, ..KnownSilences::default() };
+            let known = KnownSilences { silences, requested_at: asked, ..KnownSilences::default() };
             SilenceReading::Listed(Arc::new(known))
         }
         Err(error) => {
@@ -138,7 +138,7 @@ fn select_silences(cluster: &Cluster, listed: SilenceList, asked: Time) -> Silen
             if error.kind == ErrorKind::Unavailable {
                 return SilenceReading::Unanswered;
             }
-            SilenceReading::Unreadable(UnreadableSilences { asked, why: error.message })
+            SilenceReading::Unreadable(UnreadableSilences { requested_at: asked, why: error.message })
         }
     }
 }

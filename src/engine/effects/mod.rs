@@ -434,7 +434,7 @@ async fn probe_cluster(
         let (from, until) = wanted.outage?;
         target.revision_max(from, until).await
     };
-    let tools = async { if wanted.tools { Some(target.tools().await) } else { None } };
+    let tools = async { if wanted.check_tools { Some(target.tools().await) } else { None } };
     // Run the probe, the Prometheus query and the tool check concurrently. Each may wait for a timeout, and in sequence
     // they could space the probes too far apart to confirm a failure.
     let (mut evidence, prometheus_max, tools) =

@@ -93,7 +93,7 @@ impl Engine {
         let Some(slot) = self.slots.get_mut(name) else { return };
         slot.is_compacting = false;
         let Some(CompletedSnapshot { upto, rested }) = done else { return };
-        slot.tail = slot.cell.state.next - upto;
+        slot.tail = slot.cell.state.next_position - upto;
         self.send_cell_input(name, Input::Compacted(rested));
         self.expire_health_records(name, upto);
         self.snapshot_if_tail_long(name);
@@ -107,7 +107,7 @@ async fn write_snapshot(
     fence: Fence,
 ) -> Result<CompletedSnapshot, String> {
     let stream = StreamName::Cluster(cell.name().clone());
-    let upto = cell.state.next;
+    let upto = cell.state.next_position;
     let is_small = incident_and_run_count(&cell) < INLINE_ENCODE_LIMIT;
     let snapshot = move || {
         let snapshot = Snapshot::capture(&cell.state, last_at);

@@ -56,13 +56,13 @@ impl Handle {
         let stream = StreamName::Cluster(cell.name().clone());
         let mut whole = state.clone();
         if let Some(brief) = incident {
-            let entries = self.store.read_at(&stream, brief.places.clone()).await?;
+            let entries = self.store.read_at(&stream, brief.record_positions.clone()).await?;
             if let Some(incident) = replay_incident(brief, &entries) {
                 whole.incidents.insert_mut(brief.id, incident);
             }
         }
         for brief in runs {
-            let entries = self.store.read_at(&stream, brief.places.clone()).await?;
+            let entries = self.store.read_at(&stream, brief.record_positions.clone()).await?;
             if let Some(run) = replay_run(brief, &entries) {
                 whole.runs.insert_mut(brief.id, run);
             }
@@ -83,7 +83,7 @@ fn replay_incident(brief: &Incident, entries: &[Entry]) -> Option<Incident> {
             None => whole = Some(Incident::open(brief.id, &event, entry.at)?),
         }
     }
-    whole.map(|whole| Incident { places: brief.places.clone(), ..whole })
+    whole.map(|whole| Incident { record_positions: brief.record_positions.clone(), ..whole })
 }
 
 fn replay_run(brief: &Run, entries: &[Entry]) -> Option<Run> {
@@ -97,6 +97,6 @@ fn replay_run(brief: &Run, entries: &[Entry]) -> Option<Run> {
         }
     }
     let mut whole = whole?;
-    whole.places.clone_from(&brief.places);
+    whole.record_positions.clone_from(&brief.record_positions);
     Some(whole)
 }

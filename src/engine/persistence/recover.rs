@@ -130,7 +130,7 @@ pub(crate) async fn recover_all_cells(
         let row = observed.remove(&name);
         let recovered = recover_retired_cell(settings, &name, folded, row, clock);
         let state = &recovered.cell.state;
-        if state.open_run().is_some()
+        if state.most_important_open_run().is_some()
             || state.oldest_unacknowledged_loss().is_some()
             || state.open_incidents().next().is_some()
         {
@@ -205,9 +205,9 @@ fn recover_retired_cell(
     observed: Option<LastKnownState>,
     clock: &Clock,
 ) -> RecoveredCell {
-    let cluster = Arc::new(Cluster::retired(name.clone()));
+    let cluster = Arc::new(Cluster::placeholder(name.clone()));
     let target = quorate_targets::cluster::create_target(cluster.clone());
-    let setup = CellConfig { is_retired: true, ..cell_setup(settings, cluster, &target) };
+    let setup = CellConfig { is_removed_from_inventory: true, ..cell_setup(settings, cluster, &target) };
     RecoveredCell::new(setup, target, folded, observed, clock)
 }
 
@@ -247,7 +247,7 @@ pub(crate) fn cell_setup(
         commands: Arc::new(TargetCommandDescriber(target.clone())),
         probe_interval: settings.look_every,
         store_on_target: settings.store_on_target,
-        is_retired: false,
+        is_removed_from_inventory: false,
     }
 }
 
@@ -256,7 +256,7 @@ pub(crate) fn build_alert_owners<'a>(
     cells: impl Iterator<Item = &'a Cell>,
     foreign: crate::OtherShardClusters,
 ) -> Arc<ClusterMatcherIndex> {
-    let named = cells.filter(|cell| !cell.setup.is_retired);
+    let named = cells.filter(|cell| !cell.setup.is_removed_from_inventory);
     Arc::new(ClusterMatcherIndex::new(
         named.map(|cell| (cell.name().clone(), cell.inventory().matches.clone())).chain(foreign),
     ))

@@ -82,7 +82,7 @@ fn with_repair_caution(cell: &Cell, advice: &str) -> String {
 fn is_repeated_failure(before: &Cell, earlier: &[Record], record: &RunRecord) -> bool {
     let RunEvent::StepFailed { step, failure, last: true } = &record.event else { return false };
     let run = before.state.runs.get(&record.run).filter(|run| run.parked.is_none());
-    let stage = run.and_then(|run| run.steps.get(step)).map(|row| &row.stage);
+    let stage = run.and_then(|run| run.steps.get(step)).map(|row| &row.status);
     matches!(stage, Some(StepStatus::Failed { failure: known, last: true }) if known == failure)
         || earlier.iter().any(|one| matches!(one, Record::Run(one) if one == record))
 }
@@ -342,15 +342,15 @@ impl RecordReporter {
                 tracing::warn!(cluster = %cluster, member = %member, foreign.cluster_id = %found,
                     cluster.id = %ours, "{member} reports another cluster ID. {advice}");
             }
-            TelemetryEvent::Warned(warning) if warning.about == WarningKind::Split => {
-                tracing::error!(cluster = %cluster, about = warning.about.label(), "{}", warning.text);
+            TelemetryEvent::Warned(warning) if warning.kind == WarningKind::Split => {
+                tracing::error!(cluster = %cluster, about = warning.kind.label(), "{}", warning.text);
             }
             TelemetryEvent::Warned(warning) => {
                 let advice = with_repair_caution(cell, &warning.text);
-                tracing::warn!(cluster = %cluster, about = warning.about.label(), "{advice}");
+                tracing::warn!(cluster = %cluster, about = warning.kind.label(), "{advice}");
             }
             TelemetryEvent::Mended(warning) => {
-                tracing::info!(cluster = %cluster, about = warning.about.label(),
+                tracing::info!(cluster = %cluster, about = warning.kind.label(),
                     "warning cleared: {}", warning.text);
             }
             // The main loop has already logged the store failure, once for all clusters.

@@ -67,10 +67,10 @@ impl EffectRunner {
         target: &Arc<dyn Target>,
         cell_cancel: &CellCancelTokens,
     ) {
-        if cell.inventory().hosting.is_none() {
+        if cell.inventory().hosting_cluster.is_none() {
             return;
         }
-        let (now, version, target) = (recovery_status(cell), cell.state.next, target.clone());
+        let (now, version, target) = (recovery_status(cell), cell.state.next_position, target.clone());
         if before.is_some_and(|before| recovery_status(before) == now) {
             return;
         }
@@ -91,21 +91,21 @@ fn recovery_status(cell: &Cell) -> RecoveryStatus {
     let is_down = cell.last_observation().is_some_and(|look| look.judgement.lacks_quorum());
     let is_ended = |run: &Run| {
         let mut later =
-            state.runs.values().filter(|later| later.id > run.id && later.past_return.is_some());
+            state.runs.values().filter(|later| later.id > run.id && later.point_of_no_return.is_some());
         later.any(|later| matches!(later.finished, Some((Outcome::Succeeded, ..))))
     };
     let grows = state
         .control_plane_run()
-        .is_some_and(|run| run.past_return.is_some() && run.parked.is_none());
+        .is_some_and(|run| run.point_of_no_return.is_some() && run.parked.is_none());
     let phase = match last.map(|run| (run, run.finished.as_ref().map(|(outcome, ..)| *outcome))) {
         Some((run, None)) if run.parked.is_some() => Some("Failed"),
         Some((run, None)) if loss.is_some_and(|loss| loss.run == run.id) => Some("ScalingOut"),
         Some((_, None)) => Some("Rebuilding"),
         // A rebuild that was abandoned past its point of no return can be completed by a later run.
-        Some((run, Some(_))) if run.past_return.is_some() && !is_down && is_ended(run) => {
+        Some((run, Some(_))) if run.point_of_no_return.is_some() && !is_down && is_ended(run) => {
             Some("Completed")
         }
-        Some((run, Some(_))) if run.past_return.is_some() && !is_down && grows => {
+        Some((run, Some(_))) if run.point_of_no_return.is_some() && !is_down && grows => {
             Some("ScalingOut")
         }
         Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Parked))) => Some("Failed"),
@@ -133,7 +133,7 @@ fn is_outage(cell: &Cell) -> bool {
 /// index, which a restore resets.
 fn survivor_index(run: &Run) -> Option<u64> {
     run.steps.iter().find_map(|(path, row)| match &run.plan.step(path)?.kind {
-        StepKind::Action(call) if call.traits.chooses => row.output()?["index"].as_u64(),
+        StepKind::Action(call) if call.traits.selects_survivor => row.output()?["index"].as_u64(),
         _ => None,
     })
 }
@@ -145,7 +145,7 @@ pub(crate) fn notices_for_records(
     records: &[Record],
     at: Time,
 ) -> Vec<Notice> {
-    let is_hosted = cell.inventory().hosting.is_some();
+    let is_hosted = cell.inventory().hosting_cluster.is_some();
     if cell.inventory().kubernetes.is_none() && !is_hosted {
         return Vec::new();
     }

@@ -47,7 +47,7 @@ impl EngineState {
             scrape_failed_probes(cell, to);
             scrape_losses(cell, to);
             // A removed cluster is no longer probed, so these would keep their last values forever.
-            if !cell.setup.is_retired {
+            if !cell.setup.is_removed_from_inventory {
                 scrape_etcd(cell, to);
                 scrape_nodes(cell, to);
                 scrape_power(cell, now, to);
@@ -222,7 +222,7 @@ fn scrape_checks(cell: &Cell, to: &mut Scrape) {
         to.capability_ok.add_lazily(results.into_iter().map(series));
     }
     for warning in &cell.probes.warnings {
-        to.cluster_warnings.increment(labels!(cluster: cluster, about: warning.about.label()));
+        to.cluster_warnings.increment(labels!(cluster: cluster, about: warning.kind.label()));
     }
     for finding in cell.current_findings() {
         let kind = match finding.kind {
@@ -243,7 +243,7 @@ fn scrape_schedule(cell: &Cell, to: &mut Scrape) {
         to.schedule_interval_seconds.set(labels.clone(), *every);
         let succeeded_at = last.succeeded_at.map_or(0.0, Sample::value);
         to.schedule_last_success_timestamp_seconds.set(labels, succeeded_at);
-        if let Some(step) = &last.failed_at {
+        if let Some(step) = &last.failed_step {
             to.schedule_failed.set(labels!(cluster: cluster, playbook: playbook, step: step), true);
         }
         if let Some(bytes) = last.measurements.backup_bytes {

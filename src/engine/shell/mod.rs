@@ -381,7 +381,7 @@ impl Engine {
         if !entries.is_empty() {
             batch.appends.push(Append {
                 stream: StreamName::Cluster(name.clone()),
-                expected_n: slot.cell.state.next,
+                expected_n: slot.cell.state.next_position,
                 fence: slot.fence,
                 entries,
             });

@@ -107,7 +107,7 @@ impl Engine {
             let Some(slot) = self.slots.get_mut(&name) else { continue };
             slot.following = None;
             let (state, now) = (&slot.cell.state, self.clock.now());
-            if !slot.cell.setup.is_retired
+            if !slot.cell.setup.is_removed_from_inventory
                 && (state.pause(now).is_some() || state.oldest_unacknowledged_loss().is_some())
             {
                 tracing::warn!(cluster = %name, "removed a cluster that is paused or has an unacknowledged loss; \
@@ -115,7 +115,7 @@ impl Engine {
             }
             let cluster = slot.cell.inventory().clone();
             let setup = recover::cell_setup(settings, cluster, &slot.target);
-            let setup = CellConfig { is_retired: true, ..setup };
+            let setup = CellConfig { is_removed_from_inventory: true, ..setup };
             self.send_cell_input(&name, Input::Reload(Arc::new(setup)));
         }
     }

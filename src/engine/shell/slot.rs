@@ -88,7 +88,7 @@ fn classify_probe(EtcdProbeResult { evidence, began, .. }: &EtcdProbeResult) -> 
     };
     let is_whole = !evidence.members.values().any(is_silent)
         && evidence.control.iter().all(|target| target.reachable);
-    if evidence.voters.is_some() && is_whole {
+    if evidence.quorum_read.is_some() && is_whole {
         LastProbeOutcome::Well
     } else if evidence.at.since(*began) >= SLOW_PROBE_THRESHOLD {
         LastProbeOutcome::Silent
@@ -145,6 +145,6 @@ impl CellSlot {
         // These records were encoded for the commit, so encoding them again succeeds.
         let bodies = records.iter().filter_map(|record| record.encode().ok()).collect();
         let stream = StreamName::Cluster(self.cell.name().clone());
-        Some(UncertainCommit { stream, from: self.cell.state.next, bodies, error })
+        Some(UncertainCommit { stream, from: self.cell.state.next_position, bodies, error })
     }
 }

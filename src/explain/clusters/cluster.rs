@@ -365,7 +365,7 @@ impl ClusterView {
             voters: voters.len(),
             last_seen: cell.probes.last_known.as_ref().map(|row| LastLeaderObservation {
                 at: row.at,
-                revision: row.voters.revision,
+                revision: row.quorum_read.revision,
                 busiest_least: row.peak_rate.mean_per_second,
                 busiest_most: row.peak_rate.at_once,
                 write_rate_max: cell.inventory().etcd.write_rate_max,
@@ -381,7 +381,7 @@ impl ClusterView {
             run_details: Vec::new(),
             queue: cell.queue().iter().map(|entry| QueueEntryView::new(cell, entry)).collect(),
             disruption: DisruptionView::new(cell, state.now()),
-            run: cell.state.open_run().map(|run| run.id),
+            run: cell.state.most_important_open_run().map(|run| run.id),
             repairing: cell.active_repair_run().map(|run| run.id),
             kept_by: Vec::new(),
             open_loss: cell.state.oldest_unacknowledged_loss().map(|loss| loss.id),
@@ -565,7 +565,7 @@ fn reading_view<T>(
 /// The reason for a cluster's verdict, or for the lack of one.
 fn describe_verdict(cell: &Cell, judgement: Option<&Judgement>) -> String {
     match judgement {
-        _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
+        _ if cell.setup.is_removed_from_inventory => "the cluster is no longer in the configuration".into(),
         _ if !cell.inventory().has_etcd() => crate::problem::describe_etcd(cell),
         Some(Judgement { members, reason, .. }) => {
             let held = members.iter().filter(|(_, it)| it.quiesced && it.alive == Some(true));

@@ -56,16 +56,16 @@ pub(super) fn related_losses(cell: &Cell, incident: &Incident, runs: &[&Run]) ->
 /// attestations and pauses. The latter have no index, so they are the positions that no incident or run has.
 pub fn journal_positions(cell: &Cell, incident: &Incident) -> Vec<u64> {
     let state = &cell.state;
-    let (Some(first), Some(last)) = (incident.places.first(), incident.places.last()) else {
+    let (Some(first), Some(last)) = (incident.record_positions.first(), incident.record_positions.last()) else {
         return Vec::new();
     };
-    let end = if incident.closed.is_some() { *last } else { state.next };
+    let end = if incident.closed.is_some() { *last } else { state.next_position };
     let range = first.saturating_sub(LOOK_BACK)..end;
-    let indexed = state.incidents.values().flat_map(|one| &one.places);
-    let indexed = indexed.chain(state.runs.values().flat_map(|run| &run.places));
+    let indexed = state.incidents.values().flat_map(|one| &one.record_positions);
+    let indexed = indexed.chain(state.runs.values().flat_map(|run| &run.record_positions));
     let indexed: BTreeSet<u64> = indexed.copied().filter(|place| range.contains(place)).collect();
-    let of_runs = related_runs(cell, incident).into_iter().flat_map(|run| &run.places);
-    let own = incident.places.iter().chain(of_runs).copied();
+    let of_runs = related_runs(cell, incident).into_iter().flat_map(|run| &run.record_positions);
+    let own = incident.record_positions.iter().chain(of_runs).copied();
     let of_cluster = range.filter(|place| !indexed.contains(place));
     let mut positions: Vec<u64> = own.chain(of_cluster).take(RECORDS_MAX).collect();
     positions.sort_unstable();

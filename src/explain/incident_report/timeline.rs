@@ -203,7 +203,7 @@ impl TimelineBuilder {
                 self.add_own(at, format!("quorate started {name}."));
             }
             RunEvent::RunStarted { by, plan, .. } => {
-                let said = plan.ordered.as_ref().and_then(|it| it.attribution.as_ref());
+                let said = plan.manual_or_scheduled.as_ref().and_then(|it| it.attribution.as_ref());
                 self.add_decision(
                     at,
                     said.map_or(by, |it| &it.by),

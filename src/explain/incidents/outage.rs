@@ -101,7 +101,7 @@ impl OutageIncidentView {
         let run = run.filter(|run| run.finished.is_none());
         let state = match run {
             Some(run) => displayed_state(cell, run),
-            None if incident.operator_call.is_some() => OPERATOR_NEEDED_STATE,
+            None if incident.open_ask_or_escalation.is_some() => OPERATOR_NEEDED_STATE,
             None if cell.queue_entry(Waiter::Incident(incident.id)).is_some() => QUEUED_STATE,
             None => incident.phase(),
         };

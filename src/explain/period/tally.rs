@@ -99,7 +99,7 @@ fn was_rejected(incident: &Incident) -> bool {
 fn was_only_diagnosed(incident: &Incident) -> bool {
     !incident.diagnostics.is_empty()
         && incident.runs.is_empty()
-        && incident.observed_playbooks.is_empty()
+        && incident.skipped_in_observe_mode.is_empty()
 }
 
 /// The seconds from a repaired incident's first failed probe to the end of its successful run, rounded up. If the repair
@@ -261,7 +261,7 @@ impl PeriodTally {
 
     fn add_observed_repairs(&mut self, cluster: &ClusterName, incidents: &[&Incident]) {
         let observed = incidents.iter().copied().flat_map(|one| {
-            let playbooks = one.observed_playbooks.iter();
+            let playbooks = one.skipped_in_observe_mode.iter();
             playbooks.map(move |playbook| ((&one.subject.response, playbook), one.id))
         });
         for ((response, playbook), (count, last_incident)) in count_with_latest(observed) {

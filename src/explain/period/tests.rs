@@ -34,7 +34,7 @@ struct ClusterHistory {
 
 impl ClusterHistory {
     fn new(name: &str) -> Self {
-        let cluster = Cluster::retired(name.into());
+        let cluster = Cluster::placeholder(name.into());
         Self { cluster, state: ClusterState::default(), now: PERIOD.from }
     }
 
@@ -43,7 +43,7 @@ impl ClusterHistory {
     }
 
     fn open(&mut self, response: &str, node: &str) -> IncidentId {
-        let id = format!("inc_{:016x}{:016x}", self.now.0, self.state.next);
+        let id = format!("inc_{:016x}{:016x}", self.now.0, self.state.next_position);
         let id = IncidentId::parse(&id).unwrap();
         let subject = Subject {
             cluster: self.cluster.name.clone(),

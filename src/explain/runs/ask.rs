@@ -58,7 +58,7 @@ impl DenialView {
         let (by, reason) = run.denied.clone()?;
         // The denial's time is that of the approval step. A run that is kept only as a summary has no steps, so use the
         // time of its last record, which ended the rollback that followed the denial.
-        let step = run.ask.as_ref().and_then(|(path, _)| run.steps.get(path));
+        let step = run.approval_request.as_ref().and_then(|(path, _)| run.steps.get(path));
         let stopped = run.is_stopped();
         let at = step.filter(|_| !stopped).map_or(run.at, |step| step.at);
         Some(Self { run: run.id, playbook: run.plan.playbook.clone(), by, reason, stopped, at })
@@ -203,7 +203,7 @@ impl ApprovalRequestView {
     /// Adds what the cluster's present state says about an open request: its renewal, and the disruption budget.
     pub(crate) fn with_present_state(mut self, cell: &Cell, run: &Run, now: Time) -> Self {
         self.renews = self.open && cell.is_request_renewable(run, now);
-        if let Some((_, ask)) = run.ask.as_ref().filter(|_| self.open)
+        if let Some((_, ask)) = run.approval_request.as_ref().filter(|_| self.open)
             && let Some(text) = cell.disruption_warning(run, now)
         {
             let mut reasons = ask.reasons.clone();
@@ -215,7 +215,7 @@ impl ApprovalRequestView {
     }
 
     pub(crate) fn with_forecast_and_history(self, cell: &Cell, run: &Run) -> Self {
-        let Some((_, ask)) = run.ask.as_ref().filter(|_| self.open) else { return self };
+        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| self.open) else { return self };
         let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
         let denials = cell.earlier_denials(run).filter_map(DenialView::from_run);
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));

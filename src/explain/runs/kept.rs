@@ -38,8 +38,8 @@ impl RetainedDataView {
             aside: kept.members.clone(),
             state: state.into(),
             why: cell.why_cleanup_is_blocked(run, now).filter(|_| kept.has_remaining_files()),
-            ordered: kept.ordered.as_ref().map(|(by, reason)| format!("{by}: {reason}")),
-            stopped: kept.stopped.as_ref().map(|(_, why)| why.clone()),
+            ordered: kept.removal_request.as_ref().map(|(by, reason)| format!("{by}: {reason}")),
+            stopped: kept.removal_stopped.as_ref().map(|(_, why)| why.clone()),
         })
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn largest_data_size(cell: &Cell, run: &Run) -> Option<u64> {
 /// The forecast less the time spent. `None` before the approval, and once the forecast is exceeded.
 pub(crate) fn remaining_seconds(cell: &Cell, run: &Run, now: Time) -> Option<u64> {
     let approved_at = run.approval.as_ref().map(|approval| approval.at);
-    let since = approved_at.or(run.past_return.as_ref().map(|_| run.started_at));
+    let since = approved_at.or(run.point_of_no_return.as_ref().map(|_| run.started_at));
     let spent = now.since(since.filter(|_| run.state() == "running")?);
     let takes = forecast(run, cell.state.runs.values(), cell.state.routines.values()).duration?;
     Some(takes.saturating_sub(spent).as_secs()).filter(|seconds| *seconds > 0)

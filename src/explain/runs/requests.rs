@@ -54,7 +54,7 @@ pub struct GroupedRequestView {
 
 impl GroupedRequestView {
     fn new(cell: &Cell, run: &Run, now: Time) -> Option<Self> {
-        let (_, ask) = run.ask.as_ref()?;
+        let (_, ask) = run.approval_request.as_ref()?;
         let ask = ApprovalRequestView::new(run, ask).with_present_state(cell, run, now);
         let denial = cell.earlier_denials(run).find_map(|earlier| earlier.denied.as_ref());
         let denial = denial.map(|(by, reason)| format!("{by} denied an earlier request: {reason}"));
@@ -124,7 +124,7 @@ pub fn needs_full_review(cell: &Cell, run: &Run) -> bool {
 /// Identifies a run's open request. It survives renewals, and differs for the run's next request even if that has the
 /// same digest.
 pub fn request_token(run: &Run) -> Option<String> {
-    let (step, ask) = run.ask.as_ref().filter(|_| run.is_awaiting_approval())?;
+    let (step, ask) = run.approval_request.as_ref().filter(|_| run.is_awaiting_approval())?;
     let hash = Sha256::digest(format!("{} {step} {}", ask.digest, run.first_request_expiry()?.0));
     Some(format!(
         "{:012x}",

@@ -244,8 +244,8 @@ impl RunView {
             finished_at: finished.map(|(.., at)| *at),
             outcome: finished.map(|(outcome, ..)| outcome.label().into()),
             failure: failure.map(FailureView::from),
-            past_return: run.past_return.as_ref().map(ToString::to_string),
-            ask: run.ask.as_ref().map(|(_, ask)| ApprovalRequestView::new(run, ask)),
+            past_return: run.point_of_no_return.as_ref().map(ToString::to_string),
+            ask: run.approval_request.as_ref().map(|(_, ask)| ApprovalRequestView::new(run, ask)),
             approval: run.approval.as_ref().map(|yes| ApprovalView {
                 by: yes.by.clone(),
                 reason: yes.reason.clone(),
@@ -322,7 +322,7 @@ impl RunView {
             phases::group_into_phases(&items, view.failure.is_some() || view.parked.is_some());
         // The step that asks has not run, whatever became of the request.
         let asked =
-            run.ask.as_ref().filter(|_| run.approval.is_none()).map(|(step, _)| step.to_string());
+            run.approval_request.as_ref().filter(|_| run.approval.is_none()).map(|(step, _)| step.to_string());
         for phase in view.phases.iter_mut().filter(|it| it.step.is_some() && it.step == asked) {
             phase.state =
                 if run.is_awaiting_approval() { "awaiting_approval" } else { "not_approved" }

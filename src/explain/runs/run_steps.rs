@@ -86,7 +86,7 @@ pub(crate) fn verification_state(run: &Run, steps: &[StepView]) -> &'static str 
     let is_open =
         |step: &StepView| ["pending", "running", "in_doubt"].contains(&step.state.as_str());
     let is_reached = !steps.iter().filter(|step| step.depth == 0).any(is_open);
-    match (run.verified, &run.unverified) {
+    match (run.verified, &run.verify_failure) {
         (true, _) => "done",
         (false, Some(_)) => "failed",
         (false, None) if is_reached && run.state() == "running" => "running",
@@ -119,7 +119,7 @@ impl<'a> StepViewBuilder<'a> {
 
     fn add_steps(&mut self, steps: &[Step], scope: &Path, depth: usize) {
         let run = self.run;
-        let params = if scope.is_root() { Some(&run.plan.params) } else { run.calls.get(scope) };
+        let params = if scope.is_root() { Some(&run.plan.params) } else { run.call_params.get(scope) };
         let params = params
             .map(|all| Value::map(all.iter().map(|(name, value)| (name.as_str(), value.clone()))));
         for step in steps {
@@ -149,7 +149,7 @@ impl<'a> StepViewBuilder<'a> {
                 | StepKind::Approve(_) => continue,
             }
             let has_begun =
-                self.run.items.contains_key(&path) || self.run.calls.contains_key(&path);
+                self.run.foreach_items.contains_key(&path) || self.run.call_params.contains_key(&path);
             if !self.run.steps.contains_key(&path) && has_begun {
                 let inside = self.out[place + 1..].iter();
                 let words: Vec<_> = inside.map(|step| step.state.as_str()).collect();
@@ -178,7 +178,7 @@ impl<'a> StepViewBuilder<'a> {
         };
         view.changed = view.changed.filter(|_| writes);
         if matches!(step.kind, StepKind::Approve(_))
-            && let Some((asked, _)) = run.ask.as_ref().filter(|(asked, _)| asked == path)
+            && let Some((asked, _)) = run.approval_request.as_ref().filter(|(asked, _)| asked == path)
             && !run.steps.contains_key(asked)
         {
             view.state = approval_step_state(run).into();
@@ -236,7 +236,7 @@ impl StepView {
     }
 
     fn new(path: &Path, does: &str, run: &Run, row: Option<&StepRun>) -> Self {
-        let (changed, output, failure) = match row.map(|row| &row.stage) {
+        let (changed, output, failure) = match row.map(|row| &row.status) {
             Some(StepStatus::Done { output, changed }) => (Some(*changed), output.clone(), None),
             Some(StepStatus::Failed { failure, .. }) => (None, Json::Null, Some(failure.into())),
             Some(StepStatus::Disproved) => {
@@ -269,7 +269,7 @@ impl StepView {
 /// The name of a step's state. A started step is `running` while its run is active, and `in_doubt` once the run is
 /// parked or finished.
 fn step_state_name(run: &Run, row: Option<&StepRun>) -> &'static str {
-    match row.map(|row| &row.stage) {
+    match row.map(|row| &row.status) {
         Some(StepStatus::Disproved) if row.is_some_and(|row| row.failure.is_some()) => "failed",
         None | Some(StepStatus::Disproved) => "pending",
         Some(StepStatus::Started | StepStatus::Failed { last: false, .. }) if run.is_active() => {
@@ -306,8 +306,8 @@ fn entry_view(
     index: usize,
     entry: &CleanupEntry,
 ) -> Option<CleanupEntryView> {
-    let row = run.entries.get(&EntryKey { step: path.clone(), list, index })?;
-    let failure = match &row.stage {
+    let row = run.cleanup_entries.get(&EntryKey { step: path.clone(), list, index })?;
+    let failure = match &row.status {
         StepStatus::Failed { failure, .. } => Some(failure.into()),
         StepStatus::Started
         | StepStatus::Done { .. }

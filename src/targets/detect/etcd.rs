@@ -122,7 +122,7 @@ impl EtcdConnectionSettings {
     }
 
     fn cluster(&self) -> Cluster {
-        let empty = Cluster::retired("init".into());
+        let empty = Cluster::placeholder("init".into());
         let etcd = Etcd { tls: self.tls.clone(), auth: self.auth.clone(), ..empty.etcd };
         Cluster { etcd, probe_timeout: self.timeout, ..empty }
     }

@@ -269,7 +269,7 @@ fn remote_host(on: ActionContext<'_>) -> Result<Option<&HostName>, Failure> {
 async fn reopen_pod_volume(on: ActionContext<'_>) -> Result<Option<CallSuccess>, Failure> {
     let action = find_action(on.call)?;
     // Skip read-only actions: they are also called while a run is being planned, which must not create a helper pod.
-    if on.cluster.hosting.is_none()
+    if on.cluster.hosting_cluster.is_none()
         || action.spec.changes == ChangeScope::Nothing
         || Box::pin(volume::ensure_target_helper_pod(on)).await?
     {
@@ -419,7 +419,7 @@ async fn recover_lost_outcome(
                 let (why, finding) = (text::sentence(&why), text::sentence(&finding));
                 let message = format!("{why} {name} did not take effect: {finding}");
                 let failure = Failure::new(ErrorKind::Unavailable, message);
-                return Err(Failure { was_lost: true, ..failure });
+                return Err(Failure { connection_was_lost: true, ..failure });
             }
             Ok(InterruptedCallStatus::Unknown(finding)) => {
                 (why, was_lost) =
@@ -432,7 +432,7 @@ async fn recover_lost_outcome(
     }
     let message =
         format!("{} It is unknown whether {name} took effect on {host}.", text::sentence(&why));
-    Err(Failure { still_running: true, was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
+    Err(Failure { still_running: true, connection_was_lost: was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
 }
 
 #[cfg(test)]

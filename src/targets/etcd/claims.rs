@@ -131,7 +131,7 @@ pub(super) async fn read_with_host_timeouts(
     cluster: &Cluster,
     limit: &impl Fn(&HostName) -> Duration,
 ) -> Vec<Claim> {
-    if cluster.hosting.is_some() {
+    if cluster.hosting_cluster.is_some() {
         let read =
             tokio::time::timeout(cluster.probe_timeout, Box::pin(lease::read_claim(cluster)));
         return read.await.ok().flatten().into_iter().collect();
@@ -167,7 +167,7 @@ pub(crate) async fn acquire_on_all_members(
     call: &Call,
 ) -> Result<bool, Failure> {
     let run = call.run;
-    if cluster.hosting.is_some() {
+    if cluster.hosting_cluster.is_some() {
         return lease::acquire_claim(cluster, call, &new_claim(run)).await.map(|()| true);
     }
     let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
@@ -223,7 +223,7 @@ async fn acquire_on_member(
 
 /// The locations of the claims, for display.
 pub(crate) fn claim_file_locations(cluster: &Cluster, run: RunId) -> Vec<String> {
-    if cluster.hosting.is_some() {
+    if cluster.hosting_cluster.is_some() {
         return vec![lease::lease_display_name(cluster)];
     }
     let paths = cluster.etcd.members.iter().map(|member| MemberRunPaths::new(cluster, member, run));
@@ -232,7 +232,7 @@ pub(crate) fn claim_file_locations(cluster: &Cluster, run: RunId) -> Vec<String>
 
 /// Renews a run's claim, to show that the run is still active.
 pub(crate) async fn renew(cluster: &Cluster, run: RunId) {
-    if cluster.hosting.is_some() {
+    if cluster.hosting_cluster.is_some() {
         return drop(lease::renew_claim(cluster, run).await); // A failure is retried at the next probe.
     }
     let members = cluster.etcd.members.iter();
@@ -244,7 +244,7 @@ pub(crate) async fn renew(cluster: &Cluster, run: RunId) {
 /// Removes a run's claim files, and returns whether there were any. A claim on an unreachable host stays, and expires
 /// because it is no longer renewed.
 pub(crate) async fn release_claim(cluster: &Cluster, run: RunId) -> bool {
-    if cluster.hosting.is_some() {
+    if cluster.hosting_cluster.is_some() {
         return lease::release_claim(cluster, run).await.unwrap_or(false);
     }
     let all: Vec<&Member> = cluster.etcd.members.iter().collect();

@@ -41,7 +41,7 @@ pub(super) struct KubeApiAccess {
 impl KubeApiAccess {
     /// Access to a cluster's API servers, if its entry configures Kubernetes.
     pub(super) fn for_cluster(cluster: &Cluster) -> Option<Self> {
-        let way = cluster.kubernetes.clone().or_else(|| cluster.hosting.clone())?;
+        let way = cluster.kubernetes.clone().or_else(|| cluster.hosting_cluster.clone())?;
         let planes = cluster.hosts.iter().filter(|(_, host)| host.control_plane);
         let planes = planes.filter_map(|(name, host)| Some((name.clone(), host.address.clone()?)));
         let planes = ControlPlanes { addresses: planes.collect(), port: cluster.api_port };

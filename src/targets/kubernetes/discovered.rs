@@ -23,7 +23,7 @@ impl KubernetesTarget {
         Some(Cluster {
             hosts: [(HostName::from(name), host)].into_iter().collect(),
             probe_timeout: cluster.probe_timeout,
-            ..Cluster::retired(cluster.name.clone())
+            ..Cluster::placeholder(cluster.name.clone())
         })
     }
 
@@ -43,7 +43,7 @@ impl KubernetesTarget {
             return Err(Failure::new(ErrorKind::Unavailable, message).before_any_change());
         };
         let found = remote::identify_machine(&entry, &name.into()).await?;
-        if let Some((expected, found)) = node.machine.zip(found)
+        if let Some((expected, found)) = node.machine_id.zip(found)
             && expected != found.id
         {
             let message = format!(
@@ -73,7 +73,7 @@ impl KubernetesTarget {
         let Ok(nodes) = self.nodes.wait_for_nodes(self.access.limit).await else {
             return Vec::new();
         };
-        let is_ready = |node: &Node| node.ready.as_ref().is_some_and(|one| one.holds == Some(true));
+        let is_ready = |node: &Node| node.ready.as_ref().is_some_and(|one| one.is_true == Some(true));
         let mut sample: Vec<_> = nodes
             .iter()
             .filter(|(name, node)| {

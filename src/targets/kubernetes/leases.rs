@@ -51,7 +51,7 @@ pub(super) async fn list(client: &Client, limit: Duration) -> Result<Vec<Lease>,
         let mut digest = DefaultHasher::new();
         at.hash(&mut digest);
         let (node, renewed) = (object.metadata.name.into(), digest.finish().cast_signed());
-        leases.push(Lease { node, renewed, duration: lasts });
+        leases.push(Lease { node, renewal_digest: renewed, duration: lasts });
     };
     api::list_paginated(client, NODE_LEASES_PATH, PAGE_SIZE, limit, take).await?;
     Ok(leases)

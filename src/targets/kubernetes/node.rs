@@ -156,7 +156,7 @@ impl RawNode {
             can_run_agent: can_run_agent(&labels),
             labels: (labels.len() <= LABELS_MAX).then(|| shared_labels(&labels)),
             zone: label(ZONE_LABELS).map(|zone| zone.as_str().into()),
-            machine: info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),
+            machine_id: info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),
             system_uuid: info.and_then(|info| parse_id(&info.system_uuid)),
             boot_id: info.and_then(|info| parse_id(&info.boot_id)),
             provider_id: spec.provider_id.filter(|id| !id.is_empty()).map(|id| truncate_text(&id)),
@@ -165,7 +165,7 @@ impl RawNode {
                 .take(ADDRESSES_MAX)
                 .map(|one| truncate_text(&one.address))
                 .collect(),
-            marks: marks.map(|(key, value)| (key.into(), truncate_text(&value))).collect(),
+            controller_annotations: marks.map(|(key, value)| (key.into(), truncate_text(&value))).collect(),
         };
         (metadata.name.into(), Arc::new(node))
     }
@@ -182,7 +182,7 @@ impl RawCondition {
 
     fn to_ready_condition(&self) -> NodeReadyCondition {
         NodeReadyCondition {
-            holds: self.holds(),
+            is_true: self.holds(),
             reason: shared_text(&self.reason),
             message: truncate_text(&self.message),
         }
@@ -193,7 +193,7 @@ impl RawCondition {
         let since = self.last_transition_time.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
         NodeCondition {
             name: shared_text(&self.r#type),
-            holds: self.holds(),
+            is_true: self.holds(),
             reason: shared_text(&self.reason),
             since: since.map(|at| Time(at.as_millisecond())),
         }
@@ -271,19 +271,19 @@ mod tests {
             (node.zone.as_deref(), node.provider_id.as_deref()),
             (Some("a"), Some("kind://n1"))
         );
-        assert_eq!(node.machine, Some(Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
+        assert_eq!(node.machine_id, Some(Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
         assert_eq!(
             node.addresses.iter().map(|a| &**a).collect::<Vec<_>>(),
             ["10.0.0.1", "fd00::1"]
         );
         let ready = node.ready.as_ref().unwrap();
-        assert_eq!((ready.holds, &*ready.reason), (None, "NodeStatusUnknown"));
-        assert_eq!((node.taints.len(), node.marks.len()), (1, 1));
+        assert_eq!((ready.is_true, &*ready.reason), (None, "NodeStatusUnknown"));
+        assert_eq!((node.taints.len(), node.controller_annotations.len()), (1, 1));
         // A newly registered node, with the nulls that some versions write.
         let bare =
             r#"{"metadata": {"name": "n2", "labels": null}, "status": {"conditions": null}}"#;
         let (_, node) = serde_json::from_str::<RawNode>(bare).unwrap().into_node();
-        assert!(node.ready.is_none() && node.machine.is_none());
+        assert!(node.ready.is_none() && node.machine_id.is_none());
     }
 
     fn node_with_status(status: &serde_json::Value) -> Arc<Node> {
@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(first, second);
         let expected = NodeCondition {
             name: "KernelDeadlock".into(),
-            holds: Some(true),
+            is_true: Some(true),
             reason: "DockerHung".into(),
             since: Some(Time(1_767_323_045_000)),
         };

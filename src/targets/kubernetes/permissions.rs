@@ -50,7 +50,7 @@ pub fn used_by_call<'c>(
     catalogue: &'c Catalogue,
 ) -> impl Iterator<Item = RequiredRbacRule> + 'c {
     let optional =
-        catalogue.get(call.action.as_str()).into_iter().flat_map(|spec| &spec.optional_verbs);
+        catalogue.get(call.action.as_str()).into_iter().flat_map(|spec| &spec.optional_permissions);
     needed_by_call(call, catalogue).chain(optional.copied())
 }
 

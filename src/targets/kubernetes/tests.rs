@@ -138,7 +138,7 @@ async fn nodes_are_listed_once_then_watched() {
         let (servers, nodes) = kubernetes.probe_servers_and_nodes(false, &now).await;
         let nodes = nodes.nodes.value().unwrap().clone();
         assert_eq!(nodes.keys().map(NodeName::as_str).collect::<Vec<_>>(), ["n1", "n3"]);
-        let ready = nodes.values().map(|node| node.ready.as_ref().unwrap().holds);
+        let ready = nodes.values().map(|node| node.ready.as_ref().unwrap().is_true);
         assert_eq!(ready.collect::<Vec<_>>(), [Some(false), Some(true)]);
         assert!(servers.servers[0].ready.value().unwrap().failing.is_empty());
         assert_eq!(server.lists.load(SeqCst), 2, "each page once");

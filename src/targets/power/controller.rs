@@ -174,7 +174,7 @@ impl<'a> Controller<'a> {
 
     /// Prefixes a driver's failure with the operation and the controller.
     fn with_context(&self, what: &str, failure: Failure) -> Failure {
-        let entry = self.power.controller_entry();
+        let entry = self.power.controller_and_machine();
         let mut message = format!("{what} through {entry}: {}", failure.message);
         if failure.kind == ErrorKind::Timeout {
             message = text::sentence(&message)

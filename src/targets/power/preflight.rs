@@ -53,7 +53,7 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
     let (discovered, unpowered) = nodes.map_or_default(|nodes| discovered_hosts(cluster, nodes));
     let mut by_entry = HostsByEntry::new();
     for host in listed.iter().chain(&discovered) {
-        by_entry.entry(host.power.controller_entry()).or_default().push(&host.name);
+        by_entry.entry(host.power.controller_and_machine()).or_default().push(&host.name);
     }
     let (mut findings, mut of_nodes) = review_template(cluster, &discovered, &unpowered, &by_entry);
     // A large cluster has more controllers than one round can read, so each round takes them in another order.
@@ -101,7 +101,7 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
 }
 
 fn is_ready(node: &Node) -> bool {
-    node.ready.as_ref().is_some_and(|condition| condition.holds == Some(true))
+    node.ready.as_ref().is_some_and(|condition| condition.is_true == Some(true))
 }
 
 fn listed_hosts(cluster: &Cluster, nodes: Option<&Nodes>) -> Vec<PoweredHost> {
@@ -171,7 +171,7 @@ fn hosts_sharing_entry<'a>(
     host: &PoweredHost,
     by_entry: &'a HostsByEntry<'_>,
 ) -> &'a [&'a HostName] {
-    match by_entry.get(&host.power.controller_entry()) {
+    match by_entry.get(&host.power.controller_and_machine()) {
         Some(all) if all.len() > 1 => all.as_slice(),
         Some(_) | None => &[],
     }
@@ -194,7 +194,7 @@ fn configuration_problem(
         return Some(format!(
             "{} have the same controller entry, {}, so quorate switches none of them off. Correct their `power`",
             name_some(sharing.iter().copied()),
-            host.power.controller_entry()
+            host.power.controller_and_machine()
         ));
     }
     let has_member = cluster.etcd.members.iter().any(|member| member.host == host.name);
@@ -222,9 +222,9 @@ async fn read_controller(cluster: &Cluster, host: &PoweredHost) -> PowerReading 
 
 fn describe_reading(host: &PoweredHost, reading: &PowerReading) -> Result<String, String> {
     let state = reading.controller.clone()?.state.label();
-    let entry = host.power.controller_entry();
+    let entry = host.power.controller_and_machine();
     let names_instance =
-        host.provider_id.as_deref().is_some_and(|id| host.power.names_instance(id));
+        host.provider_id.as_deref().is_some_and(|id| host.power.targets_instance(id));
     let identity = match reading.check_mapping() {
         Some(MappingCheck::Mismatched { why }) => {
             return Err(format!(

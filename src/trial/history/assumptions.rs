@@ -29,7 +29,7 @@ pub(super) fn describe(request: &HistoryRequest, added: &Labels, is_inferred: bo
         "No annotations were recorded, so the alerts had none.".to_owned(),
         describe_labels(added, is_inferred),
     ];
-    if is_about(RepairComponent::is_of_kubernetes) {
+    if is_about(RepairComponent::is_repaired_through_kubernetes) {
         all.push(format!(
             "For each node in an alert, the cluster had {HEALTHY_NODES_PER_ALERTED} other nodes that were ready."
         ));

@@ -103,7 +103,7 @@ impl ClusterReplay {
             commands: Arc::new(NoCommands),
             probe_interval: PROBE_INTERVAL,
             store_on_target: false,
-            is_retired: false,
+            is_removed_from_inventory: false,
         });
         let (from, start) = (request.grid.from, request.grid.from.before(WARM_UP_TIME));
         let cell = Cell::new(setup, ClusterState::default(), None, 0, start);

@@ -45,7 +45,7 @@ impl AssumedCluster {
         let probed = || subjects.iter().filter(|(_, about)| !about.uses_custom_evidence());
         let mut nodes: BTreeMap<String, bool> =
             probed().filter_map(|(subject, _)| Some((subject.node()?.to_owned(), false))).collect();
-        if probed().any(|(_, about)| about.is_of_kubernetes()) {
+        if probed().any(|(_, about)| about.is_repaired_through_kubernetes()) {
             add_healthy_nodes(&mut nodes, 1);
         }
         let planes = if probed().next().is_some() { members.as_slice() } else { &[] };

@@ -212,7 +212,7 @@ fn missing_rule_key_is_located() {
     let (mut files, _) = config::rules_files(&folders);
     assert_eq!(files.len(), folders.iter().map(|folder| files_in(folder).len()).sum::<usize>());
     let read = rules::load(&files, &catalogue()).0.playbooks;
-    let callees = Callees { read, ..Callees::default() };
+    let callees = Callees { parsed: read, ..Callees::default() };
     // Also test the rebuild playbook with its phases pasted in, as a user may do to edit them. Most steps are in
     // phases, and would otherwise not be tested.
     let (_, rebuild) =

@@ -34,7 +34,7 @@ pub(in crate::config) fn schema() -> ValueSchema {
     for key in keys.iter_mut().filter(|key| key.name == "redfish") {
         if let ValueSchema::Keys(settings) = &mut key.form {
             for setting in settings {
-                setting.need = KeyRequirement::Optional;
+                setting.requirement = KeyRequirement::Optional;
             }
         }
     }
@@ -67,7 +67,7 @@ pub(in crate::config::inventory) fn read(
         let Some(power) = super::read(&merged, Placeholders::Allowed, sink) else {
             continue;
         };
-        let entry = power.controller_entry();
+        let entry = power.controller_and_machine();
         let first = *owners.entry(entry.clone()).or_insert(&key.name);
         if *first != key.name && !entry.contains("${") {
             let message =
@@ -81,7 +81,7 @@ pub(in crate::config::inventory) fn read(
 
 fn read_template(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Box<Power>> {
     let power = super::read(node, Placeholders::Allowed, sink)?;
-    if power.controller_entry().contains("${") {
+    if power.controller_and_machine().contains("${") {
         return Some(power);
     }
     let message = "this `power` would switch the same machine for every node";

@@ -55,7 +55,7 @@ fn both_drivers_are_read() {
     let cluster = cluster.unwrap();
     let [first, second] =
         ["h0", "h1"].map(|name| cluster.hosts.get(name).unwrap().power.clone().unwrap());
-    assert_eq!(first.controller_entry(), "https://bmc system 1");
+    assert_eq!(first.controller_and_machine(), "https://bmc system 1");
     assert!(first.is_verified && !first.has_persistent_disks);
     assert!(!second.is_verified && second.has_persistent_disks);
     let PowerDriver::FenceAgent(agent) = &second.driver else { panic!("{second:?}") };
@@ -132,7 +132,7 @@ fn template_is_filled_per_node() {
         let (cluster, found) = load_cluster(&with_template(&power));
         assert_eq!(found, [], "{power}");
         let template = cluster.unwrap().node_template.clone().unwrap().power.unwrap();
-        assert_eq!(template.for_node("n1", Some("x://rack/7")).unwrap().controller_entry(), entry);
+        assert_eq!(template.for_node("n1", Some("x://rack/7")).unwrap().controller_and_machine(), entry);
     }
 }
 
@@ -198,7 +198,7 @@ fn each_node_takes_one_line_and_no_transport() {
     let (cluster, found) = load("n1: {url: 'https://a'}, n2: {url: 'https://b', system: 2}");
     assert_eq!(found, []);
     let cluster = cluster.unwrap();
-    let entries: Vec<_> = cluster.node_power.values().map(Power::controller_entry).collect();
+    let entries: Vec<_> = cluster.node_power.values().map(Power::controller_and_machine).collect();
     assert_eq!(entries, ["https://a system 1", "https://b system 2"]);
     assert!(cluster.has_power() && cluster.node_template.as_ref().unwrap().power.is_none());
     for refused in [

@@ -149,7 +149,7 @@ fn isolation_or_bad_kubeconfig_gives_unknown() {
 #[test]
 fn locally_ready_server_is_not_down() {
     let mut seen = HostObservation::default();
-    seen.services.entry(API_SERVER.into()).or_default().answer =
+    seen.services.entry(API_SERVER.into()).or_default().readiness =
         readyz_reading(&[]).value().cloned();
     let hosts = HostReadings::from([("cp1".into(), Reading::known(seen, Time(0), 1))]);
     let evidence = ApiServerEvidence {

@@ -51,8 +51,7 @@ pub struct MonitoringSurvey {
     /// The entries of `etcd.endpoints` that no longer answer, each with its failure.
     pub dead_endpoints: Vec<String>,
     /// The members whose static pods have `initial-cluster-state=new`, and so would start a new cluster without data.
-    #[deprecated(note = "RENAME members_with_new_cluster_state")]
-    pub bootstrapping: Vec<MemberName>,
+    pub members_with_new_cluster_state: Vec<MemberName>,
     /// What the Kubernetes role lacks for the repairs that follow an attestation.
     pub role_gap: Option<String>,
 }
@@ -111,7 +110,7 @@ impl MonitoringSurvey {
                 && can_trigger(response, &cluster_variable, |_| true)
         });
         let usable: Vec<&Response> = usable.collect();
-        let alert_triggered = usable.iter().copied().filter(|response| !response.is_watched_in(cluster));
+        let alert_triggered = usable.iter().copied().filter(|response| !response.is_probe_triggered_in(cluster));
         let alert_triggered: Vec<&Response> = alert_triggered.collect();
         let gaps = [
             ("triggers", self.missing_rules_warning(&alert_triggered, &cluster_variable)),
@@ -127,12 +126,12 @@ impl MonitoringSurvey {
     }
 
     fn new_cluster_state_warning(&self) -> Option<String> {
-        (!self.bootstrapping.is_empty()).then(|| {
+        (!self.members_with_new_cluster_state.is_empty()).then(|| {
             format!(
                 "The static pod of {} has initial-cluster-state=new, so a member that loses its data can start an \
                  empty cluster that accepts writes. Add --initial-cluster-state=existing to the command in \
                  /etc/kubernetes/manifests/etcd.yaml, on one node at a time. This restarts the member.",
-                text::list(&self.bootstrapping)
+                text::list(&self.members_with_new_cluster_state)
             )
         })
     }
@@ -230,7 +229,7 @@ fn has_usable_playbook(
     let has_component = if response.about == RepairComponent::Etcd {
         cluster.has_etcd()
     } else {
-        !response.about.is_of_kubernetes() || cluster.kubernetes.is_some()
+        !response.about.is_repaired_through_kubernetes() || cluster.kubernetes.is_some()
     };
     let mut playbooks =
         response.ladder.iter().filter_map(|rung| rules.playbooks.get(&rung.playbook));

@@ -72,8 +72,8 @@ impl Basis {
         now: Time,
     ) -> Self {
         let is_partial = trim_to_node(&mut values, incident.subject.node());
-        let basis = Self { values, is_partial, held, answer: ResponseDecision::default() };
-        Self { answer: basis.evaluate_response(response, (incident, ledger), now), ..basis }
+        let basis = Self { values, is_partial, confirm_streak: held, decision: ResponseDecision::default() };
+        Self { decision: basis.evaluate_response(response, (incident, ledger), now), ..basis }
     }
 
     /// A copy in which the stored alerts are matched again, against the signals of `response`, which may have been
@@ -121,12 +121,12 @@ impl Basis {
         (incident, ledger): (&Incident, &Ledger),
         now: Time,
     ) -> ResponseDecision {
-        let values = derived::completed(&self.values);
+        let values = derived::with_derived_fields(&self.values);
         let stored = StoredBindings { values: &values, now };
         let holds = response.evaluate_confirm(&stored).ok();
         let rung = response
             .first_eligible_rung(next_rung(incident, response)..response.ladder.len(), &stored);
-        let complete = holds == Some(true) && self.held.satisfies(&response.grace);
+        let complete = holds == Some(true) && self.confirm_streak.satisfies(&response.grace);
         let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);
         let (verdict, missing) = (String::new(), None);
         let decision = decide(&Facts {
@@ -137,7 +137,7 @@ impl Basis {
         });
         ResponseDecision {
             is_triggered: response.when.eval_bool(&stored) == Ok(true),
-            was_confirmed: self.held.longest >= response.grace.r#for,
+            was_confirmed: self.confirm_streak.longest >= response.grace.r#for,
             action: decision.action.label().into(),
             reason: decision.reason.map(|reason| reason.label().into()),
             until: match decision.action {
@@ -154,10 +154,10 @@ impl Basis {
 
 /// The rung after the playbook that ran last, in a ladder that may have been edited since.
 fn next_rung(incident: &Incident, response: &Response) -> usize {
-    let Some((_, last, _)) = incident.runs.last().filter(|_| incident.rung > 0) else { return 0 };
+    let Some((_, last, _)) = incident.runs.last().filter(|_| incident.next_rung > 0) else { return 0 };
     let matching_rungs = response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
     let following = matching_rungs.map(|(index, _)| index + 1);
-    following.min_by_key(|next| next.abs_diff(incident.rung)).unwrap_or(0)
+    following.min_by_key(|next| next.abs_diff(incident.next_rung)).unwrap_or(0)
 }
 
 /// Reduces large node and host maps to this node and its host. Returns whether anything was dropped.

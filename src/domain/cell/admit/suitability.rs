@@ -154,7 +154,7 @@ pub fn describe_etcd_repairs(
         let is_about_power = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().into_iter().any(switches_power);
         let is_backup = playbook.destroys == DestructionLevel::Nothing
-            && playbook.action_calls().iter().any(|call| call.traits.measures);
+            && playbook.action_calls().iter().any(|call| call.traits.has_measurements);
         let is_listed = if is_backup {
             playbook.may_be_scheduled() && playbook.needed_capabilities(catalogue).is_empty()
         } else {

@@ -28,7 +28,7 @@ pub(in crate::cell) fn follow_up_record(
     kind: FollowUpKind,
     now: Time,
 ) -> Option<Record> {
-    let cluster_id = run.built?;
+    let cluster_id = run.built_cluster_id?;
     let (from, until) = match kind {
         FollowUpKind::Proof => {
             let due = now.after(DATA_COMPARISON_DELAY);
@@ -133,7 +133,7 @@ impl RunCleaner<'_> {
         let key = (follow_up.run, follow_up.kind);
         let foreign = &self.draft.cell.probes.foreign;
         let quorum_read =
-            self.draft.cell.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
+            self.draft.cell.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
         let rebuilt_has_leader = quorum_read.is_some_and(|quorum_read| quorum_read.cluster_id == follow_up.cluster_id);
         let replaced_cluster_id =
             self.draft.cell.probes.last_known.as_ref().and_then(|last_known| last_known.rebuilt_from());
@@ -185,7 +185,7 @@ impl RunCleaner<'_> {
             .cell
             .last_observation()
             .filter(|probe| probe.judgement.voters_current && !is_run_active);
-        let list = probe.and_then(|probe| Some((probe, probe.evidence.voters.as_ref()?)));
+        let list = probe.and_then(|probe| Some((probe, probe.evidence.quorum_read.as_ref()?)));
         let Some((probe, quorum_read)) = list.filter(|(_, quorum_read)| quorum_read.cluster_id == cluster) else {
             return Vec::new();
         };

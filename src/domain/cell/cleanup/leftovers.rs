@@ -69,7 +69,7 @@ impl Cell {
     /// because they may be harmful by now.
     fn unfinished_rollback_work(&self, run: &Run) -> Vec<ManualWorkItem> {
         let is_abandoned = run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
-        if !is_abandoned || run.finished.is_none() || run.past_return.is_some() {
+        if !is_abandoned || run.finished.is_none() || run.point_of_no_return.is_some() {
             return Vec::new();
         }
         // Omit pending `undo` entries that would move the data of a member that is a healthy voter again, because an
@@ -192,22 +192,22 @@ impl Cell {
     /// from it. `--force-new-cluster` keeps the cluster ID, so a member list without the survivor also counts as
     /// another cluster.
     fn is_superseded_survivor(&self, run: &Run, member: &MemberName) -> bool {
-        let no_return_step = run.past_return.as_ref().and_then(|path| run.steps.get(path));
-        let Some((built, no_return_step)) = run.built.zip(no_return_step) else { return false };
-        let current_read = self.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
+        let no_return_step = run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path));
+        let Some((built, no_return_step)) = run.built_cluster_id.zip(no_return_step) else { return false };
+        let current_read = self.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
         let stored_since_rebuild = self.probes.last_known.as_deref().filter(|last_known| last_known.at > no_return_step.started_at);
-        let read = current_read.or_else(|| stored_since_rebuild.map(|last_known| &last_known.voters));
+        let read = current_read.or_else(|| stored_since_rebuild.map(|last_known| &last_known.quorum_read));
         // Treat a cluster that a later run built like this run's own. It lists only members whose data the later run
         // restored or emptied, so starting a survivor that it lists cannot form a second cluster.
         let later_runs = || self.state.runs.values().filter(|one| one.started_at > run.started_at);
-        let is_built_by_quorate = |id| id == built || later_runs().any(|one| one.built == Some(id));
+        let is_built_by_quorate = |id| id == built || later_runs().any(|one| one.built_cluster_id == Some(id));
         // A cluster that is not trusted never becomes the last known state, so only its doubt remains once it stops.
         let shows_other_cluster = |doubt: &HistoryDoubt| {
             let listed = self.probes.last_known.as_deref().and_then(|last_known| {
-                last_known.voters
+                last_known.quorum_read
                     .members
                     .get(member)
-                    .filter(|_| last_known.voters.cluster_id == doubt.cluster.cluster_id)
+                    .filter(|_| last_known.quorum_read.cluster_id == doubt.cluster.cluster_id)
             });
             !is_built_by_quorate(doubt.cluster.cluster_id)
                 || listed.is_some_and(|it| !doubt.cluster.voters.contains(&it.id))
@@ -226,12 +226,12 @@ impl Cell {
         let is_survivor =
             RunExecutor::chosen_survivor(run).is_some_and(|chosen| chosen.member == *member);
         let last_known = self.probes.last_known.as_deref();
-        let no_return_step = run.past_return.as_ref().and_then(|path| run.steps.get(path));
+        let no_return_step = run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path));
         let rebuild_started_at = no_return_step.map_or(run.started_at, |step| step.started_at);
         // Ignore a member list from before the rebuild, even if the cluster kept its ID.
         let describes_rebuilt = |stored: &&LastKnownState, id| stored.epoch.cluster_id == id && stored.at >= rebuild_started_at;
-        let rebuilt_state = last_known.filter(|stored| run.built.is_none_or(|id| describes_rebuilt(stored, id)));
-        is_survivor || rebuilt_state.is_some_and(|stored| stored.voters.voters().any(|(name, _)| name == member))
+        let rebuilt_state = last_known.filter(|stored| run.built_cluster_id.is_none_or(|id| describes_rebuilt(stored, id)));
+        is_survivor || rebuilt_state.is_some_and(|stored| stored.quorum_read.voters().any(|(name, _)| name == member))
     }
 
     /// The number of manual work items from all runs. A run without a detailed list counts as one.
@@ -278,11 +278,11 @@ fn pending_finally_entries(run: &Run) -> impl Iterator<Item = (EntryKey, &Cleanu
 impl RunCleaner<'_> {
     /// Starts tracking manual work if the run failed or was abandoned past its point of no return.
     pub(in crate::cell) fn track_manual_work(&mut self, run: &Run) {
-        if run.unwind.is_none() || run.past_return.is_none() {
+        if run.unwind.is_none() || run.point_of_no_return.is_none() {
             return;
         }
         let cluster_id_of = |last_known: &LastKnownState| last_known.epoch.cluster_id;
-        let known = run.built.or_else(|| self.draft.cell.probes.last_known.as_deref().map(cluster_id_of));
+        let known = run.built_cluster_id.or_else(|| self.draft.cell.probes.last_known.as_deref().map(cluster_id_of));
         // The cluster ID is unknown only if no probe has ever read it. The default ID is then a placeholder. Adding a
         // follow-up discards those with another cluster ID, so this one lasts until one with a real ID is added.
         let cluster_id = known.unwrap_or_default();

@@ -41,7 +41,7 @@ impl Cell {
     ) -> Option<Call> {
         let StepKind::Action(marking_call) = &run.plan.step(&key.step)?.kind else { return None };
         let spec = self.setup.catalogue.get(marking_call.action.as_str())?;
-        let is_needed = entry.when.is_none() || run.entries.get(key).is_some_and(|entry_run| entry_run.started);
+        let is_needed = entry.when.is_none() || run.cleanup_entries.get(key).is_some_and(|entry_run| entry_run.started);
         let is_mark = spec.changes == ChangeScope::Nodes
             || (spec.stateless && key.list == CleanupList::Finally);
         if !is_mark || spec.undo != Some(&entry.call.action) || !is_needed {
@@ -76,13 +76,13 @@ impl Cell {
             return true; // A scheduled run leaves nothing that an operator must undo.
         }
         let steps_in_doubt =
-            run.steps.iter().filter(|(_, step_run)| matches!(step_run.stage, StepStatus::Doubted { .. }));
+            run.steps.iter().filter(|(_, step_run)| matches!(step_run.status, StepStatus::Doubted { .. }));
         let steps_in_doubt: Vec<_> = steps_in_doubt.filter_map(|(path, _)| run.plan.step(path)).collect();
         let pending_cleanup = parking::pending_cleanup_entries(run);
         let is_api_unresponsive =
             self.last_nodes_observation().is_some_and(|seen| !seen.servers.is_answering());
         let is_stuck = !steps_in_doubt.is_empty()
-            || run.entries.values().any(|step_run| step_run.stage.is_broken())
+            || run.cleanup_entries.values().any(|step_run| step_run.status.is_doubted_or_permanently_failed())
             || (is_api_unresponsive && !pending_cleanup.is_empty());
         is_stuck
             && !ActionHistory::of(run, &self.setup.catalogue).may_have_left_host_off()
@@ -138,7 +138,7 @@ impl RunCleaner<'_> {
         let conflicts = |open: &Run| {
             cell.holds_locks(open)
                 && !open.awaits_approval_before_changes()
-                && open.plan.scope.lock_against(&run.plan.scope).is_some()
+                && open.plan.scope.conflicting_lock(&run.plan.scope).is_some()
         };
         if cell.state.open_runs().any(conflicts)
             || cell.inventory().mode == Mode::Observe

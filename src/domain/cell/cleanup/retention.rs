@@ -113,7 +113,7 @@ impl Cell {
         if let Some(open) = self.state.control_plane_run().filter(|open| !open.plan.is_routine()) {
             return Some(format!("{} has not ended.", open.id.short()));
         }
-        let probe = self.last_observation().filter(|_| self.probes.failed.is_none());
+        let probe = self.last_observation().filter(|_| self.probes.last_error.is_none());
         let is_healthy = probe.is_some_and(|probe| {
             probe.judgement.voters_current
                 && probe.judgement.is_fully_healthy(|| true) == Some(true)
@@ -138,7 +138,7 @@ impl Cell {
         });
         let beyond = counted.skip(self.inventory().etcd.backups.keep);
         let due = beyond.filter(|(run, kept)| {
-            kept.stopped.as_ref().is_none_or(|(at, _)| now.since(*at) >= CLEANUP_RETRY_DELAY)
+            kept.removal_stopped.as_ref().is_none_or(|(at, _)| now.since(*at) >= CLEANUP_RETRY_DELAY)
                 && self.why_cleanup_is_blocked(**run, now).is_none()
         });
         due.map(|(run, _)| *run).min()
@@ -154,11 +154,11 @@ impl Cell {
             let Some(kind @ StepKind::Action(call)) = run.plan.step(path).map(|it| &it.kind) else {
                 continue;
             };
-            let file_kind = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.keeps);
+            let file_kind = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.retained_files);
             let did_nothing =
-                matches!(&step_run.stage, StepStatus::Failed { failure, .. } if failure.did_nothing);
+                matches!(&step_run.status, StepStatus::Failed { failure, .. } if failure.did_nothing);
             let may_have_acted = !did_nothing && lists::needs_cleanup(step_run, CleanupList::Finally);
-            let file_kind = file_kind.filter(|_| step_run.in_doubt || may_have_acted);
+            let file_kind = file_kind.filter(|_| step_run.earlier_attempt_may_have_acted || may_have_acted);
             if let Some((member, file_kind)) = kind.target_member(&step_run.args).zip(file_kind) {
                 kinds_by_member.entry(member).or_default().insert(file_kind);
                 has_moved_data |= call.traits.changes == ChangeScope::Data;
@@ -188,7 +188,7 @@ impl RunCleaner<'_> {
         });
         let member_files: Vec<RetainedMemberFiles> = member_files.collect();
         let is_backup =
-            collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.measures);
+            collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.has_measurements);
         if member_files.is_empty() || (is_backup && !has_moved_data && outcome != Outcome::Cancelled) {
             return;
         }

@@ -60,7 +60,7 @@ impl Cell {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
             catalogue.get(call.action.as_str())
         };
-        let has_acted = |step_run: &StepRun| match step_run.stage {
+        let has_acted = |step_run: &StepRun| match step_run.status {
             StepStatus::Done { changed, .. } => changed,
             StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
                 step_run.started
@@ -71,7 +71,7 @@ impl Cell {
             let spec =
                 spec_of(path).filter(|it| matches!(it.role, Some(Role::Cordon | Role::Taint)))?;
             let removal = catalogue.get(spec.undo?)?;
-            let mut entries = run.entries.iter().filter(|(key, _)| key.step == *path);
+            let mut entries = run.cleanup_entries.iter().filter(|(key, _)| key.step == *path);
             let mut later = run.steps.iter().filter(|(_, it)| it.order > step_run.order);
             let is_removed = entries.any(|(_, entry)| entry.output().is_some())
                 || later.any(|(path, step)| {
@@ -89,7 +89,7 @@ impl Cell {
     /// The node of a run whose response returns nodes to service, and how long it must be healthy first.
     fn returning_node<'r>(&self, run: &'r Run) -> Option<(&'r NodeName, Duration)> {
         let (response, subject) =
-            self.run_response_and_subject(run).filter(|_| run.plan.scope.returns_node)?;
+            self.run_response_and_subject(run).filter(|_| run.plan.scope.returns_node_to_service)?;
         let (node, _) = run.plan.nodes.get_key_value(subject.node()?)?;
         Some((node, response.return_to_service?))
     }
@@ -218,8 +218,8 @@ impl RunCleaner<'_> {
             let message = format!("quorate ended the run, because {why}. It had parked: {cause}");
             let failure = Failure::new(ErrorKind::Unavailable, message);
             let is_in_doubt = run.unwind.is_some()
-                || run.steps.values().any(|step_run| matches!(step_run.stage, StepStatus::Doubted { .. }));
-            let can_roll_back = run.past_return.is_none();
+                || run.steps.values().any(|step_run| matches!(step_run.status, StepStatus::Doubted { .. }));
+            let can_roll_back = run.point_of_no_return.is_none();
             let outcome = if is_in_doubt || can_roll_back { Outcome::Parked } else { Outcome::Failed };
             let event =
                 RunEvent::UnwindStarted { outcome, failure, undo: can_roll_back, stop: None, abandoned: None };

@@ -200,14 +200,14 @@ impl CommandHandler<'_> {
     /// such a member gives up the data that it had in the original cluster.
     fn is_in_untrusted_cluster(&self, probe: &Observation, member: &MemberName) -> bool {
         let known_wal_mark =
-            self.draft.cell.probes.last_known.as_deref().and_then(|last_known| last_known.marks.get(member));
+            self.draft.cell.probes.last_known.as_deref().and_then(|last_known| last_known.wal_identities.get(member));
         let Some(readings) = probe.evidence.members.get(member) else { return false };
-        let wal_mark = readings.data.value().and_then(|data| data.mark.as_ref());
+        let wal_mark = readings.data.value().and_then(|data| data.wal_identity.as_ref());
         let status = readings.client.value().filter(|status| status.leader.is_some());
         let has_same_cluster_id =
             |set: &QuorumRead| status.is_some_and(|status| status.cluster_id == set.cluster_id);
         let is_other_cluster = known_wal_mark.zip(wal_mark).is_some_and(|(then, now)| then != now)
-            || probe.evidence.voters.as_ref().is_some_and(has_same_cluster_id);
+            || probe.evidence.quorum_read.as_ref().is_some_and(has_same_cluster_id);
         status.is_some() && is_other_cluster && !probe.judgement.voters_current
     }
 
@@ -245,7 +245,7 @@ impl CommandHandler<'_> {
         let Some(last_known) = self.draft.cell.probes.last_known.as_deref() else {
             return format!("The last revision of {member} is unknown.");
         };
-        let (revision, at) = (last_known.voters.revision, text::time(last_known.at));
+        let (revision, at) = (last_known.quorum_read.revision, text::time(last_known.at));
         let members = self
             .draft
             .cell
@@ -319,7 +319,7 @@ impl CommandHandler<'_> {
 
     /// Ends the attestations that a probe contradicts.
     pub(in crate::cell) fn end_contradicted_attestations(&mut self, probe: &Observation) {
-        let current = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+        let current = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
         if let Some(set) = current {
             self.move_attestations_to_new_names(&set.members);
         }

@@ -60,7 +60,7 @@ impl CommandHandler<'_> {
         }
         let result = self.execute(command);
         if result.is_ok() {
-            self.draft.withdraw_overtaken_requests();
+            self.draft.withdraw_outdated_requests();
             self.draft.observer().schedule_full_probe(); // A command such as `attest` can change the verdict.
             self.draft.incident_handler().decide_all();
         }
@@ -129,11 +129,11 @@ impl CommandHandler<'_> {
         attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let (parked, inventory) = (self.find_parked_run(run)?, self.draft.cell.inventory());
-        let has_inventory_changed = !self.draft.cell.setup.is_retired && !parked.plan.matches_inventory(inventory);
+        let has_inventory_changed = !self.draft.cell.setup.is_removed_from_inventory && !parked.plan.matches_inventory(inventory);
         // A run started by an old quorate version (store schema 1) does not continue past its point of no
         // return until an operator has checked it. Resuming counts as that check. It is recorded by journalling
         // `places`, the digest of the members' data locations.
-        let confirms_legacy_run = parked.plan.is_legacy && parked.past_return.is_some();
+        let confirms_legacy_run = parked.plan.is_legacy && parked.point_of_no_return.is_some();
         let places = (has_inventory_changed || confirms_legacy_run).then(|| parked.plan.data_locations_digest(inventory));
         let retry = resume::paths_to_retry(parked);
         let event =
@@ -198,7 +198,7 @@ impl CommandHandler<'_> {
             return Err(no_request_error(found));
         }
         let event = RunEvent::Denied { by: attribution.by, reason: attribution.reason };
-        if found.past_return.is_some() {
+        if found.point_of_no_return.is_some() {
             let reply = self.record_event_and_reply(
                 run,
                 event,
@@ -261,7 +261,7 @@ impl CommandHandler<'_> {
         max_loss: Option<u64>,
     ) -> Result<CommandReply, OperatorCommandError> {
         let found = self.find_run(run)?;
-        let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_awaiting_approval()) else {
+        let Some((_, ask)) = found.approval_request.as_ref().filter(|_| found.is_awaiting_approval()) else {
             return Err(no_request_error(found));
         };
         if let Some(node) = found.attested_node() {
@@ -314,16 +314,16 @@ impl CommandHandler<'_> {
         }
         let parked = self.find_parked_run(run)?;
         let undo =
-            parked.past_return.is_none() && !self.draft.cell.is_restored_cluster_in_use(parked);
+            parked.point_of_no_return.is_none() && !self.draft.cell.is_restored_cluster_in_use(parked);
         let is_missing_from_inventory =
-            self.draft.cell.setup.is_retired && self.draft.cell.inventory().etcd.members.is_empty();
+            self.draft.cell.setup.is_removed_from_inventory && self.draft.cell.inventory().etcd.members.is_empty();
         // The refusals below apply only if the rollback still has to change the cluster. It is acceptable if it only
         // fails to remove quorate's own files, such as its claim file, because those do not block other runs for long.
         let mut pending_cleanup = parking::pending_cleanup_entries(parked).into_iter();
         let rollback_changes_cluster = undo && pending_cleanup.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
-        let may_serve = !self.draft.cell.setup.is_retired
+        let may_serve = !self.draft.cell.setup.is_removed_from_inventory
             && self.draft.cell.last_observation().is_none_or(|probe| {
-                !probe.judgement.lacks_quorum() || probe.evidence.voters.is_some()
+                !probe.judgement.lacks_quorum() || probe.evidence.quorum_read.is_some()
             });
         let is_rebuild = parked.plan.destroys == DestructionLevel::Data;
         if rollback_changes_cluster

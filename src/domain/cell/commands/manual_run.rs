@@ -45,7 +45,7 @@ impl CommandHandler<'_> {
         let decision = planned.decide(&overrides);
         let ManualPlan { playbook, mut plan, .. } = planned;
         let run_subject = self.draft.cell.manual_plan_subject(&plan, self.draft.now);
-        plan.ordered =
+        plan.manual_or_scheduled =
             Some(self.manual_run_settings(&playbook, &run_subject, &overrides, &attribution));
         plan.scope = self.draft.cell.run_scope(&plan, &run_subject, self.draft.now);
         if decision.action != DecisionAction::Run {
@@ -92,11 +92,11 @@ impl CommandHandler<'_> {
             attribution: Some(attribution.clone()),
             response: run_subject.response.map(|response| response.name.clone()),
             labels: run_subject.subject.labels.clone(),
-            pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
-            maintenance: window.filter(|_| overrides.contains(&Reason::Maintenance)),
+            overridden_pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
+            overridden_maintenance_end: window.filter(|_| overrides.contains(&Reason::Maintenance)),
             // A backup or drill yields to repairs, even if it has no schedule.
             is_routine: playbook.may_be_scheduled()
-                && (playbook.action_calls().iter().any(|call| call.traits.measures)
+                && (playbook.action_calls().iter().any(|call| call.traits.has_measurements)
                     || cell.inventory().schedule.iter().any(|(name, _)| *name == playbook.name)),
             pending_upload: None,
         }

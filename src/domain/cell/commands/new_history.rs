@@ -31,7 +31,7 @@ impl Cell {
     /// repair is changing the cluster.
     pub fn describe_new_history(&self) -> Option<String> {
         let is_repairing =
-            self.state.control_plane_run().is_some_and(|run| run.past_return.is_some());
+            self.state.control_plane_run().is_some_and(|run| run.point_of_no_return.is_some());
         let NewHistory { read, previous, .. } = self.new_history().filter(|_| !is_repairing)?;
         Some(format!(
             "etcd in {} serves at revision {}, but may not have the data that quorate last saw at revision {}. It was \
@@ -46,7 +46,7 @@ impl Cell {
     /// have been of the new one.
     fn end_of_history(&self, previous: &LastKnownState) -> (i64, Time) {
         let doubt = self.state.doubts.open.first();
-        doubt.map_or((previous.voters.revision, previous.at), |it| (it.last_revision, it.last_seen))
+        doubt.map_or((previous.quorum_read.revision, previous.at), |it| (it.last_revision, it.last_seen))
     }
 
     /// The new history, unless something of the previous cluster may still serve.
@@ -114,7 +114,7 @@ impl CommandHandler<'_> {
             last_revision,
             text::time(last_seen)
         );
-        let records = previous.voters.voters().map(|(member, listed)| {
+        let records = previous.quorum_read.voters().map(|(member, listed)| {
             let attestation = Attestation {
                 by: attribution.by.clone(),
                 reason: format!("a new history was accepted: {}", attribution.reason),

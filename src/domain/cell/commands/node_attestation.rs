@@ -52,7 +52,7 @@ impl Cell {
         let host = state.host.as_ref();
         let reading = host.and_then(|host| self.last_nodes_observation()?.hosts.get(host));
         let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
-        let sign_of_life = if !state.is_silent() {
+        let sign_of_life = if !state.is_kubelet_unresponsive() {
             "its kubelet still reports"
         } else if reading.is_some_and(Reading::has_answered) {
             "its host answers"
@@ -71,10 +71,10 @@ impl CellDraft {
     /// Approves a run's open request with the attestation that is waiting for it. Returns false if there is no such
     /// request or attestation.
     pub(in crate::cell) fn apply_node_attestation(&mut self, run: &Run) -> bool {
-        let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) else {
+        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| run.is_awaiting_approval()) else {
             return false;
         };
-        let Some(Attribution { by, reason }) = self.cell.probes.attested_runs.remove(&run.id)
+        let Some(Attribution { by, reason }) = self.cell.probes.pending_off_attestations.remove(&run.id)
         else {
             return false;
         };
@@ -112,7 +112,7 @@ impl CommandHandler<'_> {
             Some(run) => run.id,
             None => self.start_release(node, &attribution)?,
         };
-        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.probes.attested_runs);
+        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.probes.pending_off_attestations);
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
         attested.insert(run, attribution);
         let text = format!(

@@ -32,8 +32,8 @@ impl RunExecutor<'_> {
         let started_at = started.unwrap_or(self.draft.now);
         let mut call = Call::new(action.action.clone(), args, run.id, started_at);
         call.is_repeated = started.is_some();
-        call.finished = self.draft.cell.recently_finished_runs(run);
-        if action.traits.releases || action.traits.changes == ChangeScope::Nothing {
+        call.finished_runs = self.draft.cell.recently_finished_runs(run);
+        if action.traits.returns_member_to_service || action.traits.changes == ChangeScope::Nothing {
             self.add_force_new_cluster_arg(&mut call);
         }
         self.exclude_signals_from_silence(&mut call);
@@ -42,7 +42,7 @@ impl RunExecutor<'_> {
             action.traits.changes,
             ChangeScope::Nothing | ChangeScope::Membership | ChangeScope::Store
         );
-        if let Some(built) = run.built.filter(|_| needs_built_id) {
+        if let Some(built) = run.built_cluster_id.filter(|_| needs_built_id) {
             call.args.insert("built".into(), Value::str(built.to_string()));
         }
         // Pass the node's UID from the plan, so that the action cannot affect a new node with the same name, even if
@@ -60,13 +60,13 @@ impl RunExecutor<'_> {
             // StatefulSet, pass all voters: Kubernetes starts the pod of an unstarted voter by itself, so that pod must
             // be fenced like any other.
             let has_host_access = self.draft.cell.inventory().etcd.has_host_access();
-            let sole_started_voter = last_known.voters.sole_voter_without_quorum().filter(|_| has_host_access);
-            let voters = last_known.voters.voters().map(|(name, _)| name);
+            let sole_started_voter = last_known.quorum_read.sole_voter_without_quorum().filter(|_| has_host_access);
+            let voters = last_known.quorum_read.voters().map(|(name, _)| name);
             let voters = voters.filter(|name| sole_started_voter.is_none_or(|only| only == *name));
             let voters = voters.map(|name| Value::str(name.as_str()));
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(last_known.epoch.cluster_id.to_string())));
-            fields.push(("highest", Value::Int(last_known.highest)));
+            fields.push(("highest", Value::Int(last_known.highest_revision)));
             // Omit the stored peer URLs of a member whose address in the inventory has changed, so that the action uses
             // the new address.
             let has_new_address = |name: &str| {
@@ -77,11 +77,11 @@ impl RunExecutor<'_> {
                     .is_some_and(|member| last_known.has_entry_moved(member))
             };
             let all =
-                last_known.voters.members.iter().filter(|(name, _)| !has_new_address(name.as_str()));
+                last_known.quorum_read.members.iter().filter(|(name, _)| !has_new_address(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
             let replaced = last_known
-                .voters
+                .quorum_read
                 .members
                 .keys()
                 .filter(|name| self.data_may_be_replaced(last_known, name));
@@ -91,7 +91,7 @@ impl RunExecutor<'_> {
             // The data found there may be an outdated copy. Pods are exempt, because their volume claims identify their
             // data.
             let all = last_known
-                .voters
+                .quorum_read
                 .members
                 .iter()
                 .filter(|_| self.draft.cell.inventory().etcd.has_host_access());
@@ -119,8 +119,8 @@ impl RunExecutor<'_> {
         call.args.remove("forces");
         let Some(last_known) = self.draft.cell.verdict_context().last_known else { return };
         let Some(member) = call.text("member").map(MemberName::from) else { return };
-        let place = last_known.forces.get(&member).and_then(Option::as_deref);
-        if let Some((listed, place)) = last_known.voters.members.get(&member).zip(place) {
+        let place = last_known.force_flag_sources.get(&member).and_then(Option::as_deref);
+        if let Some((listed, place)) = last_known.quorum_read.members.get(&member).zip(place) {
             let fields = [("id", Value::str(listed.id.to_string())), ("place", Value::str(place))];
             call.args.insert("forces".into(), Value::map(fields));
         }
@@ -146,7 +146,7 @@ impl RunExecutor<'_> {
     fn data_may_be_replaced(&self, last_known: &LastKnownState, name: &MemberName) -> bool {
         let recent_states =
             || self.latest_observations().filter_map(|probe| probe.judgement.members.get(name));
-        recent_states().any(|member| member.replaced.is_some())
+        recent_states().any(|member| member.data_replaced_reason.is_some())
             || (last_known.was_in_foreign_cluster(name) && recent_states().all(|member| member.data.is_none()))
     }
 

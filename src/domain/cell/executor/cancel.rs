@@ -43,7 +43,7 @@ const PREEMPTED_MESSAGE: &str = "A more urgent incident in this cluster takes pr
 
 /// Whether a call of this run may have changed anything.
 fn may_have_made_changes(run: &Run) -> bool {
-    let changed = |step_run: &StepRun| match &step_run.stage {
+    let changed = |step_run: &StepRun| match &step_run.status {
         StepStatus::Done { changed, .. } => *changed,
         StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => step_run.started,
         StepStatus::Skipped | StepStatus::Disproved => false,
@@ -53,7 +53,7 @@ fn may_have_made_changes(run: &Run) -> bool {
 
 /// Whether a run is an active rebuild that can still be cancelled, as it must be if a majority returns.
 pub(super) fn is_cancellable_rebuild(run: &Run) -> bool {
-    let can_roll_back = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
+    let can_roll_back = run.is_active() && run.point_of_no_return.is_none() && run.unwind.is_none();
     can_roll_back && run.plan.destroys == DestructionLevel::Data
 }
 
@@ -66,8 +66,7 @@ impl Cell {
     /// Whether a run that always needs approval, such as a node removal, has already called an external service, such
     /// as the URL that replaces the machine. Later changes to the node then result from that call, and are no reason to
     /// cancel the run.
-    #[deprecated(note = "RENAME has_called_external_service")]
-    pub(in crate::cell) fn has_called_hook(&self, run: &Run) -> bool {
+    pub(in crate::cell) fn has_called_external_service(&self, run: &Run) -> bool {
         self.subject_of_run(run).always_needs_approval(&run.plan)
             && run.has_changed(|what| what == ChangeScope::Service)
     }
@@ -88,13 +87,13 @@ impl Cell {
     /// Describes what a pause does to a run. Must agree with `why_run_is_unwanted` and `check_run_still_allowed`.
     fn pause_effect_on(&self, run: &Run) -> String {
         let name = format!("{} ({})", run.plan.playbook, run.id.short());
-        if run.past_return.is_some() {
+        if run.point_of_no_return.is_some() {
             return format!("{name} is past its point of no return, so it continues.");
         }
-        let is_kubernetes_repair = self.subject_of_run(run).about.is_of_kubernetes();
+        let is_kubernetes_repair = self.subject_of_run(run).about.is_repaired_through_kubernetes();
         let is_non_destructive = !is_kubernetes_repair && run.plan.destroys == DestructionLevel::Nothing;
         let continues = if is_kubernetes_repair {
-            self.has_called_hook(run)
+            self.has_called_external_service(run)
         } else {
             let is_read_only = run.plan.is_routine() && !run.plan.is_scheduled_upkeep();
             is_non_destructive && (is_read_only || run.has_changed(ChangeScope::affects_cluster))
@@ -114,7 +113,7 @@ impl Cell {
 impl CellDraft {
     /// Cancels the runs that the last etcd probe shows to be needless or in the way.
     pub(in crate::cell) fn cancel_needless_runs(&mut self) {
-        self.withdraw_overtaken_requests();
+        self.withdraw_outdated_requests();
         for id in self.active_run_ids() {
             // A diagnostic holds no lock and changes nothing, so it may finish.
             let state = &self.cell.state;
@@ -122,7 +121,7 @@ impl CellDraft {
                 self.executor(id).cancel_if_recovered_or_preempted();
             }
         }
-        let work = self.cell.state.open_run().and_then(|run| self.cell.in_flight.runs.get(&run.id));
+        let work = self.cell.state.most_important_open_run().and_then(|run| self.cell.in_flight.runs.get(&run.id));
         self.cell.probes.cancel_streak = work.map_or(0, |work| work.cancel_streak);
     }
 }
@@ -135,7 +134,7 @@ impl RunExecutor<'_> {
         run: RunId,
         probe: &Observation,
     ) -> bool {
-        let is_untrusted_cluster_serving = probe.evidence.voters.is_some() && probe.judgement.is_unknown();
+        let is_untrusted_cluster_serving = probe.evidence.quorum_read.is_some() && probe.judgement.is_unknown();
         let why = if probe.judgement.is_majority_alive() {
             Some(MAJORITY_RETURNED_MESSAGE)
         } else {
@@ -152,9 +151,9 @@ impl RunExecutor<'_> {
         let is_etcd_repair_with_quorum = run_subject.about == RepairComponent::Etcd
             && run_subject.response.is_some_and(|response| !cell.repairs_quorum(response));
         if !is_etcd_repair_with_quorum {
-            return run_subject.fault_domain().came_back().to_owned();
+            return run_subject.component().recovery_message().to_owned();
         }
-        let (verdict, reason) = run_subject.fault_domain().verdict(cell, &run_subject.subject);
+        let (verdict, reason) = run_subject.component().verdict(cell, &run_subject.subject);
         format!(
             "The conditions for this repair no longer held. The verdict was {verdict}: {}",
             text::sentence(&reason)
@@ -171,7 +170,7 @@ impl RunExecutor<'_> {
         // Do not cancel a non-destructive run that has made a change, since that change may be what caused the recovery.
         let may_have_caused_recovery =
             run.plan.destroys == DestructionLevel::Nothing && may_have_made_changes(run);
-        let can_roll_back = run.past_return.is_none() && run.unwind.is_none();
+        let can_roll_back = run.point_of_no_return.is_none() && run.unwind.is_none();
         let is_cancellable = can_roll_back && !may_have_caused_recovery;
         let (id, incident) = (run.id, run.incident);
         if is_cancellable_rebuild(run)
@@ -193,7 +192,7 @@ impl RunExecutor<'_> {
             .last_observation()
             .into_iter()
             .flat_map(|probe| &probe.judgement.members);
-        let member_with_data_back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
+        let member_with_data_back = { members }.find(|(_, state)| state.has_data_reappeared).map(|(name, _)| name.clone());
         if let Some(name) =
             member_with_data_back.filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
         {
@@ -214,8 +213,8 @@ impl RunExecutor<'_> {
             return;
         }
         let run_subject = self.draft.cell.subject_of_run(run);
-        let component = run_subject.fault_domain();
-        let has_recovered = component.is_back(&self.draft.cell, None, &run_subject.subject)
+        let component = run_subject.component();
+        let has_recovered = component.has_recovered(&self.draft.cell, None, &run_subject.subject)
             && !self.is_fault_still_confirmed(id, None);
         // A manual run has no incident, so it is never inhibited.
         let response_name = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
@@ -358,7 +357,7 @@ impl RunExecutor<'_> {
     /// can apply even to a manual run, or to one that has already made changes.
     fn why_kubernetes_run_ends(&self, run: &Run) -> Option<String> {
         let run_subject = Some(self.draft.cell.subject_of_run(run))
-            .filter(|run_subject| run_subject.about.is_of_kubernetes())?;
+            .filter(|run_subject| run_subject.about.is_repaired_through_kubernetes())?;
         let is_api_down = self
             .draft
             .cell
@@ -374,7 +373,7 @@ impl RunExecutor<'_> {
         if run.is_awaiting_approval() && run.incident.is_some() && !may_have_made_changes(run) {
             return None;
         }
-        if self.draft.cell.has_called_hook(run) {
+        if self.draft.cell.has_called_external_service(run) {
             return None;
         }
         let is_draining =
@@ -391,16 +390,16 @@ impl RunExecutor<'_> {
     /// in `observe` mode, or the node to remove has recovered. Only a manual run drains a healthy node.
     pub(super) fn why_run_is_unwanted(&self, run: &Run) -> Option<String> {
         let run_subject = self.draft.cell.subject_of_run(run);
-        if !run_subject.about.is_of_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
+        if !run_subject.about.is_repaired_through_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
             return None;
         }
         let has_node_recovered = run_subject.about == RepairComponent::Node
             && run_subject.always_needs_approval(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
-            && run_subject.fault_domain().is_back(&self.draft.cell, None, &run_subject.subject)
+            && run_subject.component().has_recovered(&self.draft.cell, None, &run_subject.subject)
             && !self.has_node_problem(run);
         self.why_paused_or_observing(run)
-            .or_else(|| has_node_recovered.then(|| run_subject.fault_domain().came_back().to_owned()))
+            .or_else(|| has_node_recovered.then(|| run_subject.component().recovery_message().to_owned()))
     }
 
     /// Whether the run's node still needs it although it may be ready: the run's response confirms a problem, or the
@@ -415,7 +414,7 @@ impl RunExecutor<'_> {
     }
 
     pub(super) fn why_paused_or_observing(&self, run: &Run) -> Option<String> {
-        let overridden_pause = run.plan.ordered.as_ref().and_then(|settings| settings.pause.as_ref());
+        let overridden_pause = run.plan.manual_or_scheduled.as_ref().and_then(|settings| settings.overridden_pause.as_ref());
         let pause = pause_message(&self.draft.cell, self.draft.now, overridden_pause);
         let is_observe_mode = self.draft.cell.inventory().mode == Mode::Observe;
         pause.or_else(|| is_observe_mode.then(|| "The cluster is now in `observe` mode.".to_owned()))
@@ -425,10 +424,10 @@ impl RunExecutor<'_> {
     /// After that point, the run may be waiting for the replacement.
     pub(in crate::cell) fn cancel_if_node_replaced(&mut self) {
         let Some(run) = self.active_run() else { return };
-        if run.past_return.is_some() || run.unwind.is_some() {
+        if run.point_of_no_return.is_some() || run.unwind.is_some() {
             return;
         }
-        if self.draft.cell.has_called_hook(run) {
+        if self.draft.cell.has_called_external_service(run) {
             return;
         }
         let mut names = run.plan.nodes.keys();

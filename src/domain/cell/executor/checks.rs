@@ -179,7 +179,7 @@ impl RunExecutor<'_> {
         let (action, timeout) = spec.map_or(("", CHECK_TIMEOUT), |spec| (spec.name, spec.timeout));
         let mut call = Call::new(action, args, run.id, self.draft.now);
         self.add_force_new_cluster_arg(&mut call);
-        call.args.extend(run.built.map(|id| ("built".to_owned(), Value::str(id.to_string()))));
+        call.args.extend(run.built_cluster_id.map(|id| ("built".to_owned(), Value::str(id.to_string()))));
         let place = CallSite::Reading(format!("{path}: {read:?}"), self.draft.now);
         let key = CallKey { run: run.id, place: place.clone() };
         let phase = CallPhase::Act(Value::map::<&str>([]));

@@ -19,7 +19,7 @@ impl RunExecutor<'_> {
         place: &CallSite,
         failure: Failure,
     ) -> Failure {
-        let only_affects_notifications = self.stored_call(run, place).is_some_and(|(traits, _)| traits.is_incidental);
+        let only_affects_notifications = self.stored_call(run, place).is_some_and(|(traits, _)| traits.only_affects_notifications);
         Failure { still_running: failure.still_running && !only_affects_notifications, ..failure }
     }
 

@@ -32,7 +32,7 @@ impl RunExecutor<'_> {
         result: Result<CallSuccess, Failure>,
     ) -> Option<Result<CallSuccess, Failure>> {
         let failure = match result {
-            Err(failure) if failure.was_lost => Failure { was_lost: false, ..failure },
+            Err(failure) if failure.connection_was_lost => Failure { connection_was_lost: false, ..failure },
             result => return Some(result),
         };
         let (CallSite::Step(step), Some(run)) = (place, self.draft.cell.state.runs.get(&id)) else {
@@ -59,16 +59,16 @@ impl RunExecutor<'_> {
     pub(super) fn record_refusal_or_failure(&mut self, id: RunId, step: &Path, failure: Failure) {
         let run = self.draft.cell.state.runs.get(&id).filter(|run| run.unwind.is_none());
         let is_irreversible =
-            |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
+            |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.has_no_rollback);
         let is_at_point_of_no_return = run.is_some_and(|run| {
-            run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_irreversible)
+            run.point_of_no_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_irreversible)
         });
         let is_refused = failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard;
         // A controller or an API server that turns the first request down has changed nothing either.
         let is_first_request_rejected = (failure.did_nothing || failure.kind == ErrorKind::Denied)
             && !failure.may_be_transient()
             && run.is_some_and(|run| {
-                run.past_return.as_ref() == Some(step)
+                run.point_of_no_return.as_ref() == Some(step)
                     && run.steps.get(step).is_some_and(|step_run| step_run.attempts == 1)
                     && run.plan.step(step).is_some_and(|step| {
                         matches!(&step.kind, StepKind::Action(call)
@@ -92,7 +92,7 @@ impl RunExecutor<'_> {
         let Some((traits, call)) = self.stored_call(run, &CallSite::Step(step.clone())) else {
             return;
         };
-        let Some(id) = call.text("id").filter(|_| traits.is_final).and_then(EtcdId::parse) else {
+        let Some(id) = call.text("id").filter(|_| traits.has_no_rollback).and_then(EtcdId::parse) else {
             return;
         };
         if let Some((member, _)) = self

@@ -10,7 +10,7 @@ impl RunExecutor<'_> {
         if !run.plan.is_legacy || run.unwind.is_some() {
             return false;
         }
-        if run.past_return.is_none() {
+        if run.point_of_no_return.is_none() {
             let why = "An earlier version of quorate started this run without today's safety checks. It is rolled \
                        back. That version recorded too little to prove that a member is gone, so power off \
                        each lost member and attest that it is lost. A new run then \

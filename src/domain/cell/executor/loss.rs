@@ -40,7 +40,7 @@ impl Cell {
             } else {
                 status.leader.is_some() && is_data_swapped_in(run) // An operator has added this member.
             };
-            is_in_restored_cluster && Some(status.cluster_id) == run.built
+            is_in_restored_cluster && Some(status.cluster_id) == run.built_cluster_id
         })
     }
 }
@@ -131,7 +131,7 @@ impl RunExecutor<'_> {
             raft_index: status.as_ref().map_or(0, |status| status.raft_index),
             loss: Box::new(loss),
             excluded: chosen.excluded.clone(),
-            discarded_entries: chosen.discarded,
+            discarded_entries: chosen.discarded_wal_entries,
             rebuilt,
             at: self.draft.now,
             version: status
@@ -145,10 +145,10 @@ impl RunExecutor<'_> {
     /// Records the losses that a finishing run has not recorded itself.
     pub(super) fn record_remaining_losses(&mut self, run: &Run) {
         let history = ActionHistory::of(run, &self.draft.cell.setup.catalogue);
-        if run.built.is_some() && run.past_return.is_some() {
+        if run.built_cluster_id.is_some() && run.point_of_no_return.is_some() {
             self.record_rebuild_loss(run.id);
         }
-        for member in history.members_with_moved_data().filter(|_| run.built.is_none()) {
+        for member in history.members_with_moved_data().filter(|_| run.built_cluster_id.is_none()) {
             let outputs =
                 history.output(Role::ReadWal, member).zip(history.output(Role::MoveOut, member));
             if let Some((wal, moved)) = outputs {
@@ -197,11 +197,11 @@ fn implied_survivor_choice(history: &ActionHistory<'_>) -> Option<SurvivorChoice
 fn is_data_swapped_in(run: &Run) -> bool {
     let moves_data = |call: &ActionCall| call.traits.changes == ChangeScope::Data;
     let is_done = |stage: &StepStatus| matches!(stage, StepStatus::Done { .. });
-    let done = run.steps.iter().filter(|(_, step_run)| is_done(&step_run.stage));
+    let done = run.steps.iter().filter(|(_, step_run)| is_done(&step_run.status));
     let was_moved_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
         |step| matches!(&step.kind, StepKind::Action(call) if moves_data(call) && !call.traits.fences),
     );
-    let finished_cleanup = run.entries.iter().filter(|(_, step_run)| is_done(&step_run.stage));
+    let finished_cleanup = run.cleanup_entries.iter().filter(|(_, step_run)| is_done(&step_run.status));
     let mut finished_cleanup = finished_cleanup.filter_map(|(key, _)| find_cleanup_entry(&run.plan, key));
     was_moved_in && !finished_cleanup.any(|entry| moves_data(&entry.call))
 }

@@ -146,7 +146,7 @@ impl<'d> RunExecutor<'d> {
     fn take_turn(&mut self, run: &Run) -> MadeProgress {
         // An abandoned run must end even if its cluster was removed from the inventory. Its calls then simply fail.
         let is_abandoned = run.unwind.as_ref().is_some_and(Unwind::is_abandoned);
-        if self.draft.cell.setup.is_retired && !is_abandoned {
+        if self.draft.cell.setup.is_removed_from_inventory && !is_abandoned {
             let why = format!(
                 "Cluster {} is no longer in the inventory, so the run cannot continue. Restore its inventory entry, \
                  then resume or abandon the run.",
@@ -212,7 +212,7 @@ impl<'d> RunExecutor<'d> {
 
     /// The warning for a run that parks while its restored member is not serving.
     fn restored_member_warning(&self, run: &Run) -> Option<String> {
-        run.past_return.as_ref().and(run.built)?;
+        run.point_of_no_return.as_ref().and(run.built_cluster_id)?;
         let survivor = Self::chosen_survivor(run)?.member;
         let run_probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
         let status = || {
@@ -268,7 +268,7 @@ impl<'d> RunExecutor<'d> {
             let Some(probe) = self.probe_since(run, not_before) else { return false };
             let run_subject = self.draft.cell.subject_of_run(run);
             let has_recovered = |probe: &Observation| {
-                run_subject.fault_domain().is_back(
+                run_subject.component().has_recovered(
                     &self.draft.cell,
                     Some(probe),
                     &run_subject.subject,

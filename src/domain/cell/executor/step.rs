@@ -184,9 +184,9 @@ impl RunExecutor<'_> {
         self.draft.cell.add_retention_args(&mut call, self.draft.now);
         let approved = run.approved_change(&at.path).and_then(|change| change.deletes.as_ref());
         call.approved_uids = approved.map(|all| all.iter().map(|(_, uid)| uid.clone()).collect());
-        if action.traits.chooses {
+        if action.traits.selects_survivor {
             self.add_last_known_state(&mut call);
-        } else if action.traits.is_final && action.traits.changes == ChangeScope::Membership {
+        } else if action.traits.has_no_rollback && action.traits.changes == ChangeScope::Membership {
             self.add_follower_ids(&mut call);
         }
         let place = CallSite::Step(at.path.clone());
@@ -253,7 +253,7 @@ impl RunExecutor<'_> {
             fields.insert(ActionHistory::WAL_FIELD.into(), wal.to_json());
         }
         // Estimate the loss at the first attempt and journal it. A retry would already see the rebuilt cluster.
-        let passes_point_of_no_return = at.step.irreversible && run.past_return.is_none();
+        let passes_point_of_no_return = at.step.irreversible && run.point_of_no_return.is_none();
         let chosen = Self::chosen_survivor(run).filter(|_| passes_point_of_no_return);
         let loss = self.estimate_loss(chosen.as_ref()).map(Box::new);
         let started = RunEvent::StepStarted {
@@ -408,7 +408,7 @@ impl RunExecutor<'_> {
             }
             OnResume::Rerun | OnResume::Park => {
                 // The step is repeated, or rolled back as if it had completed.
-                let failure = if let StepStatus::Failed { failure, .. } = &step_run.stage {
+                let failure = if let StepStatus::Failed { failure, .. } = &step_run.status {
                     failure.clone() // Keep the original failure during a rollback.
                 } else {
                     let text = "The step was interrupted before its result was known.";
@@ -501,7 +501,7 @@ impl RunExecutor<'_> {
                 (action, run.steps.get(step)?)
             }
             CallSite::Entry(key) => {
-                (&find_cleanup_entry(&run.plan, key)?.call, run.entries.get(key)?)
+                (&find_cleanup_entry(&run.plan, key)?.call, run.cleanup_entries.get(key)?)
             }
             CallSite::Reading(..) => return None,
         };
@@ -551,5 +551,5 @@ fn step_done_event(step: Path, traits: &ActionTraits, call: &Call, done: &CallSu
 
 /// The member that a successful call starts again.
 pub(super) fn restarted_member(traits: &ActionTraits, call: &Call) -> Option<MemberName> {
-    call.text("member").filter(|_| traits.releases).map(MemberName::from)
+    call.text("member").filter(|_| traits.returns_member_to_service).map(MemberName::from)
 }

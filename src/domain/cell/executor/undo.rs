@@ -52,7 +52,7 @@ impl RunExecutor<'_> {
             }
             None => {}
         }
-        if !run.entries.contains_key(&key) && self.draft.cell.keeps_cordon(run, &key.step, key.list)
+        if !run.cleanup_entries.contains_key(&key) && self.draft.cell.keeps_cordon(run, &key.step, key.list)
         {
             let why = "the node stays cordoned until it is healthy".to_owned();
             self.record_run_event(run.id, RunEvent::EntrySkipped { entry: key, why });
@@ -103,7 +103,7 @@ impl RunExecutor<'_> {
             self.record_run_event(run.id, RunEvent::EntrySkipped { entry: key, why });
             return true;
         }
-        let call = self.make_call(run, &entry.call, args, run.entries.get(&key));
+        let call = self.make_call(run, &entry.call, args, run.cleanup_entries.get(&key));
         if let Some(why) = safety::cleanup_refusal(&call, &self.draft.cell.setup.catalogue) {
             self.record_entry_in_doubt(run, key, why.to_owned());
             return true;
@@ -125,7 +125,7 @@ impl RunExecutor<'_> {
         if self.draft.cell.is_disruptive(&entry.call) {
             self.draft.record_disruption(run, &call);
         }
-        let attempt = run.entries.get(&key).map_or(0, |entry_run| entry_run.attempts) + 1;
+        let attempt = run.cleanup_entries.get(&key).map_or(0, |entry_run| entry_run.attempts) + 1;
         let started = RunEvent::EntryStarted {
             attempt,
             entry: key,
@@ -168,7 +168,7 @@ impl RunExecutor<'_> {
             }
             OnResume::Probe => {}
         }
-        let Some(entry_run) = run.entries.get(&key) else { return false };
+        let Some(entry_run) = run.cleanup_entries.get(&key) else { return false };
         let Some((_, call)) = self.stored_call(run.id, &place) else { return false };
         let before = Value::from_json(&entry_run.before).unwrap_or(Value::Null);
         self.request_call(run.id, place, &call, CallPhase::Probe(before), entry.timeout);
@@ -224,14 +224,14 @@ impl RunExecutor<'_> {
     ) {
         let Some(run_state) = self.draft.cell.state.runs.get(&run) else { return };
         let Some(entry) = find_cleanup_entry(&run_state.plan, key) else { return };
-        if entry.call.traits.is_incidental {
+        if entry.call.traits.only_affects_notifications {
             self.record_run_event(
                 run,
                 RunEvent::EntrySkipped { entry: key.clone(), why: failure.message },
             );
             return;
         }
-        let next_attempt = run_state.entries.get(key).map_or(1, StepRun::next_attempt_number);
+        let next_attempt = run_state.cleanup_entries.get(key).map_or(1, StepRun::next_attempt_number);
         let attempts = if failed_before_start { next_attempt } else { next_attempt - 1 };
         // A booting host may answer the read and then refuse the action.
         let was_refused =
@@ -251,7 +251,7 @@ impl RunExecutor<'_> {
     /// changes a silence is skipped instead.
     fn record_entry_in_doubt(&mut self, run: &Run, key: EntryKey, why: String) {
         let event =
-            if find_cleanup_entry(&run.plan, &key).is_some_and(|it| it.call.traits.is_incidental) {
+            if find_cleanup_entry(&run.plan, &key).is_some_and(|it| it.call.traits.only_affects_notifications) {
                 RunEvent::EntrySkipped { entry: key, why }
             } else {
                 RunEvent::EntryDoubted { entry: key, why }
@@ -267,7 +267,7 @@ fn entry_self_value(run: &Run, at: &LocatedStep<'_>) -> Value {
     let output = step_run.and_then(StepRun::output_for_cleanup);
     let output = output.and_then(|stored| at.step.kind.cleanup_output(stored));
     let mut fields: Vec<_> = output.map(|output| ("output", output)).into_iter().collect();
-    if let Some(StepStatus::Done { changed, .. }) = step_run.map(|step_run| &step_run.stage) {
+    if let Some(StepStatus::Done { changed, .. }) = step_run.map(|step_run| &step_run.status) {
         fields.push(("changed", Value::Bool(*changed)));
     }
     Value::map(fields)

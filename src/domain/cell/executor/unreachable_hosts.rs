@@ -41,12 +41,12 @@ fn entry_member<'r>(run: &'r Run, key: &EntryKey) -> Option<&'r str> {
 impl Cell {
     /// An unreachable host whose member the run has worked on. `None` before the point of no return.
     fn awaited_unreachable_host(&self, run: &Run) -> Option<&HostName> {
-        let no_return_order = run.steps.get(run.past_return.as_ref()?)?.order;
+        let no_return_order = run.steps.get(run.point_of_no_return.as_ref()?)?.order;
         let hosts = &self.last_observation()?.evidence.hosts;
         let mut unreachable = hosts.iter().filter(|(_, host)| !host.reachable).peekable();
         unreachable.peek()?;
         let has_failed_past_no_return = |step_run: &StepRun| {
-            step_run.order > no_return_order && matches!(step_run.stage, StepStatus::Failed { last: true, .. })
+            step_run.order > no_return_order && matches!(step_run.status, StepStatus::Failed { last: true, .. })
         };
         if run.steps.values().any(has_failed_past_no_return) {
             return None; // The run has already waited for it, and continues without it.
@@ -75,8 +75,8 @@ impl Cell {
     /// Names the host that the rollback waits for, and how an operator can end the wait.
     fn describe_rollback_host_wait(&self, run: &Run) -> Option<String> {
         let probe = self.last_observation()?;
-        run.entries.iter().find_map(|(key, entry_run)| {
-            matches!(entry_run.stage, StepStatus::Failed { last: false, .. }).then_some(())?;
+        run.cleanup_entries.iter().find_map(|(key, entry_run)| {
+            matches!(entry_run.status, StepStatus::Failed { last: false, .. }).then_some(())?;
             let Member { name, host, .. } = self.inventory().member(entry_member(run, key)?)?;
             if probe.evidence.hosts.get(host)?.reachable
                 || self.is_attested_since_step(run, key, entry_run.at)
@@ -102,9 +102,9 @@ impl Cell {
                 .describe_rollback_host_wait(run)
                 .filter(|_| run.is_active() && !unwind.is_abandoned());
         }
-        run.past_return.as_ref().filter(|_| run.is_active())?;
+        run.point_of_no_return.as_ref().filter(|_| run.is_active())?;
         let retry_text = run.steps.iter().find_map(|(path, step_run)| {
-            let StepStatus::Failed { failure, last: false } = &step_run.stage else { return None };
+            let StepStatus::Failed { failure, last: false } = &step_run.status else { return None };
             let retry = &run.plan.step(path)?.retry;
             let until = step_run
                 .transient_since
@@ -174,7 +174,7 @@ impl RunExecutor<'_> {
         // The step at the point of no return needs fresh evidence, so it never waits for a host. Nor does a run that is
         // holding up the repair of a lost quorum.
         is_host_unavailable
-            && run.past_return.as_ref().is_some_and(|no_return_step| no_return_step != step)
+            && run.point_of_no_return.as_ref().is_some_and(|no_return_step| no_return_step != step)
             && !self.is_blocking_quorum_repair(run)
             && self.draft.now.since(since) < HOST_WAIT_MAX
             && self.run_timeout_failure(run).is_none()
@@ -208,7 +208,7 @@ impl RunExecutor<'_> {
             Some(!host.reachable)
         };
         let is_host_unavailable = failure.kind == ErrorKind::Unavailable || is_host_unreachable() == Some(true);
-        run_state.past_return.is_some() && is_host_unavailable && traits.on_resume != OnResume::Park
+        run_state.point_of_no_return.is_some() && is_host_unavailable && traits.on_resume != OnResume::Park
     }
 
     /// Whether the cluster has lost its quorum and this run cannot restore it. Only a rebuild can, and not if a voter
@@ -221,7 +221,7 @@ impl RunExecutor<'_> {
         if run.plan.destroys != DestructionLevel::Data {
             return judgement.lacks_quorum();
         }
-        let no_return_step = run.past_return.as_ref().and_then(|step| run.steps.get(step));
+        let no_return_step = run.point_of_no_return.as_ref().and_then(|step| run.steps.get(step));
         let is_attested_since_no_return = |voter| {
             let attestation = self
                 .draft

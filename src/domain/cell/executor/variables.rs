@@ -56,7 +56,7 @@ impl RunExecutor<'_> {
     /// A probe for the run that began no earlier than `not_before`. Requests one if needed, and returns `None` while
     /// waiting.
     pub(super) fn probe_since(&mut self, run: &Run, not_before: Time) -> Option<MaybeObservation> {
-        let pace = if run.past_return.is_some() {
+        let pace = if run.point_of_no_return.is_some() {
             // The run polls members that it has just started.
             ProbePace::FailFast
         } else {
@@ -96,7 +96,7 @@ impl RunExecutor<'_> {
         let Some(run) = self.active_run().cloned() else { return };
         let probe = result.evidence.clone().map(|mut evidence| {
             if let Some((last_known, read)) =
-                self.draft.cell.probes.last_known.as_ref().zip(evidence.voters.as_mut())
+                self.draft.cell.probes.last_known.as_ref().zip(evidence.quorum_read.as_mut())
             {
                 last_known.update_overtaken_read(read);
             }
@@ -111,7 +111,7 @@ impl RunExecutor<'_> {
             let limit = result.began.after(self.draft.cell.inventory().probe_timeout);
             self.work.probe_age_from = self.draft.now.min(limit);
             // The stored member list would misjudge members that this run has added or promoted since it was read.
-            if run.past_return.is_some() || has_changed_members {
+            if run.point_of_no_return.is_some() || has_changed_members {
                 let members = &probe.judgement.members;
                 let is_voter = |id| members.values().any(|one| one.voter && one.id == Some(id));
                 let promoted = run.promoted_or_voting(is_voter);
@@ -261,7 +261,7 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         action: &ActionCall,
     ) -> Option<Result<BTreeMap<String, Value>, Failure>> {
-        let is_irreversible = at.step.irreversible || action.traits.is_final;
+        let is_irreversible = at.step.irreversible || action.traits.has_no_rollback;
         let step_run = run.steps.get(&at.path).filter(|step_run| step_run.started && is_irreversible);
         if let Some(step_run) = step_run {
             return Some(Ok(args_from_json(&step_run.args)));
@@ -270,7 +270,7 @@ impl RunExecutor<'_> {
         let filled = filled.map_err(|error| self.explain_eval_error(&error));
         let checked = filled.and_then(|mut args| {
             // A message that is only `${…}` has the type of its value, but is meant as text.
-            if let Some(text) = args.get_mut("text").filter(|_| action.traits.is_incidental) {
+            if let Some(text) = args.get_mut("text").filter(|_| action.traits.only_affects_notifications) {
                 *text = text.to_display_text().map_or(Value::Null, Value::str);
             }
             arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)

@@ -18,8 +18,7 @@ use crate::{
 
 impl CellDraft {
     /// Withdraws the approval requests that no longer apply because of a pause or a permanently lost member.
-    #[deprecated(note = "RENAME withdraw_outdated_requests")]
-    pub(in crate::cell) fn withdraw_overtaken_requests(&mut self) {
+    pub(in crate::cell) fn withdraw_outdated_requests(&mut self) {
         let now = self.now;
         self.withdraw_requests(|cell, run| {
             cell.pause_that_withdraws(run, now).or_else(|| cell.why_member_is_past_repair(run, now))
@@ -48,16 +47,16 @@ impl CellDraft {
 }
 
 fn is_withdrawable(run: &Run) -> bool {
-    run.is_awaiting_approval() && run.past_return.is_none() && run.unwind.is_none()
+    run.is_awaiting_approval() && run.point_of_no_return.is_none() && run.unwind.is_none()
 }
 
 impl Cell {
     /// Describes the pause, if it would cancel the run once that is approved.
     fn pause_that_withdraws(&self, run: &Run, now: Time) -> Option<String> {
-        let overridden_pause = run.plan.ordered.as_ref().and_then(|settings| settings.pause.as_ref());
+        let overridden_pause = run.plan.manual_or_scheduled.as_ref().and_then(|settings| settings.overridden_pause.as_ref());
         let pause = pause_message(self, now, overridden_pause).filter(|_| is_withdrawable(run))?;
-        let continues = if self.subject_of_run(run).about.is_of_kubernetes() {
-            self.has_called_hook(run)
+        let continues = if self.subject_of_run(run).about.is_repaired_through_kubernetes() {
+            self.has_called_external_service(run)
         } else {
             run.plan.destroys == DestructionLevel::Nothing
                 && run.has_changed(ChangeScope::affects_cluster)
@@ -87,7 +86,7 @@ impl Cell {
         {
             return None;
         }
-        let (_, rung) = response.rung_of(&run.plan.playbook, incident.rung)?;
+        let (_, rung) = response.rung_of(&run.plan.playbook, incident.next_rung)?;
         let mut bindings = IncidentGuards::new(self, incident, response, now).bindings;
         // A restart of quorate begins each member's grace period again.
         let absent_voters = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);

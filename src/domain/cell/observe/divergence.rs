@@ -54,7 +54,7 @@ impl Cell {
                  wrong values. Backups leave it out. Save a snapshot of each member with `etcdctl snapshot save`, \
                  then replace {name}."
             );
-            Some(Warning { about: WarningKind::Diverged, text })
+            Some(Warning { kind: WarningKind::Diverged, text })
         });
         warnings.collect()
     }

@@ -119,7 +119,7 @@ impl ProbeState {
 impl Observer<'_> {
     /// Starts the probes, the Alertmanager query and the preflight checks that are due.
     pub(in crate::cell) fn start_due_probes(&mut self) {
-        if self.draft.cell.setup.is_retired {
+        if self.draft.cell.setup.is_removed_from_inventory {
             return;
         }
         let (now, due) = (self.draft.now, self.next_alert_fetch_time());
@@ -129,7 +129,7 @@ impl Observer<'_> {
             && !probes.is_fetching_alerts
         {
             probes.is_fetching_alerts = true;
-            probes.reconcile_due = now.after(ALERT_FETCH_INTERVAL);
+            probes.alert_fetch_due = now.after(ALERT_FETCH_INTERVAL);
             self.draft.effects.push(Effect::Reconcile);
         }
         if self.draft.cell.probes.probe_due <= now
@@ -166,7 +166,7 @@ impl Observer<'_> {
         self.draft.effects.push(Effect::Look(EtcdProbeRequest {
             is_shallow,
             outage,
-            tools: check_tools,
+            check_tools: check_tools,
             hashes,
         }));
     }
@@ -187,7 +187,7 @@ impl Observer<'_> {
 
     /// Fails all waiting callers if the cluster has left the inventory, since no probe will come.
     pub(in crate::cell) fn fail_waiters_if_retired(&mut self) {
-        if !self.draft.cell.setup.is_retired {
+        if !self.draft.cell.setup.is_removed_from_inventory {
             return;
         }
         let message = format!("Cluster {} is no longer in the inventory.", self.draft.cell.name());
@@ -211,7 +211,7 @@ impl Observer<'_> {
 
     /// Schedules a step for the next probe, Alertmanager query or preflight check.
     pub(in crate::cell) fn schedule_probe_wakeup(&mut self) {
-        if self.draft.cell.setup.is_retired {
+        if self.draft.cell.setup.is_removed_from_inventory {
             return;
         }
         let probes = &self.draft.cell.probes;
@@ -230,7 +230,7 @@ impl Observer<'_> {
     /// When to query the Alertmanager next. It is also queried just before an incident's wait ends, to see silences
     /// from operators who were paged.
     fn next_alert_fetch_time(&self) -> Time {
-        let due = self.draft.cell.probes.reconcile_due;
+        let due = self.draft.cell.probes.alert_fetch_due;
         let ends =
             self.draft.cell.state.open_incidents().filter_map(|one| one.decision.as_ref()?.until);
         let ahead = ends.map(|end| end.before(ALERT_FETCH_LEAD_TIME));
@@ -243,7 +243,7 @@ impl Observer<'_> {
     pub(in crate::cell) fn handle_probe_failure(&mut self, why: &str) {
         self.draft.telemetry.push(TelemetryEvent::LookFailed(why.into()));
         let began = self.draft.cell.probes.probe_requested_at.take().unwrap_or(self.draft.now);
-        self.draft.cell.probes.failed = Some(why.to_owned());
+        self.draft.cell.probes.last_error = Some(why.to_owned());
         self.draft.cell.probes.last_hash_request = None;
         self.draft.cell.probes.absences.clear(); // A member may recover unseen, so its downtime restarts.
         self.fail_probe_waiters(&format!("{} could not be probed: {why}", self.draft.cell.name()));
@@ -275,12 +275,12 @@ impl Observer<'_> {
         self.draft.forget_replaced_members(&probe.judgement);
         let needs_full_probe = result.is_shallow && !probe.judgement.is_healthy();
         let probes = &mut self.draft.cell.probes;
-        probes.failed = None;
+        probes.last_error = None;
         let write_cutoff_at =
             probes.last_known.as_ref().and_then(|stored| Some(stored.write_cutoff.as_ref()?.at));
         probes.prometheus_revision = write_cutoff_at.zip(result.prometheus_max).or(probes.prometheus_revision);
         probes.tools = result.tools.clone().or(probes.tools.take());
-        let previous_revision = probes.last_known.as_ref().map(|stored| stored.voters.revision);
+        let previous_revision = probes.last_known.as_ref().map(|stored| stored.quorum_read.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
             self.check_for_lost_writes(&probe);
             self.update_doubts(&probe);
@@ -327,7 +327,7 @@ impl Observer<'_> {
              clusters with open incidents are unresponsive. Raise quorate's hard limit on open files, and \
              `watch.concurrent`.";
         (began.since(requested_at.max(opened)) > self.smallest_max_gap(/* for_node_probes */ false)? / 2)
-            .then(|| Warning { about: WarningKind::Unread, text: text.into() })
+            .then(|| Warning { kind: WarningKind::Unread, text: text.into() })
     }
 
     /// Replaces the warnings after a full probe, and reports those that are new or have cleared.
@@ -349,8 +349,8 @@ impl Observer<'_> {
         found.extend(divergent);
         found.extend(delay_warning);
         found.extend(removed);
-        found.extend(foreign_claim.map(|text| Warning { about: WarningKind::Claimed, text }));
-        found.extend(blocked.map(|text| Warning { about: WarningKind::Blocked, text }));
+        found.extend(foreign_claim.map(|text| Warning { kind: WarningKind::Claimed, text }));
+        found.extend(blocked.map(|text| Warning { kind: WarningKind::Blocked, text }));
         let before = std::mem::replace(&mut probes.warnings, found.into_iter().collect());
         let new = probes.warnings.iter().filter(|one| !before.contains(one));
         let cleared = before.iter().filter(|one| !probes.warnings.contains(one));
@@ -410,13 +410,13 @@ impl Observer<'_> {
     /// promoted voter, which may hold the only copy of the data, would count as a learner. Or a new learner would not
     /// be known as one, and would be believed when it keeps naming the dead leader.
     pub(in crate::cell) fn persist_changed_voters(&mut self, probe: &Observation) {
-        let read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+        let read = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
         let has_changed =
             read.zip(self.draft.cell.probes.last_known.as_ref()).is_some_and(|(read, stored)| {
                 let roles = |quorum_read: &QuorumRead| -> Vec<_> {
                     quorum_read.members.values().map(|one| (one.id, one.learner)).collect()
                 };
-                read.began >= stored.at && roles(read) != roles(&stored.voters)
+                read.began >= stored.at && roles(read) != roles(&stored.quorum_read)
             });
         if has_changed {
             self.update_last_known_state(&mut probe.clone());
@@ -428,9 +428,9 @@ impl Observer<'_> {
     /// Updates the stored state from a probe, and writes it if it has changed or a write is due.
     fn update_last_known_state(&mut self, probe: &mut Observation) {
         let previous = self.draft.cell.probes.last_known.clone();
-        let remembered = std::mem::take(&mut probe.remembered);
+        let remembered = std::mem::take(&mut probe.retained_readings);
         let mut stored = if let Some(voters) =
-            probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current)
+            probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current)
         {
             self.draft.cell.probes.prometheus_revision = None;
             let recoveries = self.draft.cell.state.recovery_count();
@@ -474,7 +474,7 @@ impl Observer<'_> {
                 .with_added_voters(&probe.evidence, &probe.judgement, inventory)
                 .with_promoted_learners(&probe.evidence, &promoted)
         };
-        stored.timing.is_ahead = self.draft.cell.skew < 0;
+        stored.observation_gaps.is_ahead_of_wall_clock = self.draft.cell.skew < 0;
         let has_changed = previous.is_none_or(|before| stored.differs_beyond_progress(&before));
         let stored = Arc::new(stored);
         let probes = &mut self.draft.cell.probes;
@@ -494,15 +494,15 @@ impl Observer<'_> {
         // Count only runs that started after the previous read. An earlier run assessed its loss against a different
         // state than `old`.
         let rebuild_runs =
-            || state.runs.values().filter(|run| run.built == Some(id) && old.at < run.started_at);
+            || state.runs.values().filter(|run| run.built_cluster_id == Some(id) && old.at < run.started_at);
         let is_rebuilt =
             if old.epoch.cluster_id == id { stored.is_rebuilt } else { rebuild_runs().next().is_some() };
-        let given_up = old.given_up_members_after(&stored.voters, |name, member| {
+        let given_up = old.given_up_members_after(&stored.quorum_read, |name, member| {
             let attestation = state
                 .attested
                 .get(name)
                 .filter(|attestation| attestation.is_valid_at(self.draft.now));
-            rebuild_runs().any(|run| run.past_return.is_some())
+            rebuild_runs().any(|run| run.point_of_no_return.is_some())
                 || attestation.is_some_and(|attestation| {
                     attestation.applies_to(Some(member), Some(old.epoch))
                 })
@@ -516,7 +516,7 @@ impl Observer<'_> {
     pub(in crate::cell) fn mark_downtime(&mut self) {
         let Some(stored) = &self.draft.cell.probes.last_known else { return };
         let have_writes_ended = stored.write_cutoff.as_ref().is_some_and(|end| end.is_final);
-        if (self.draft.cell.skew < 0 || stored.timing.is_ahead) && !have_writes_ended {
+        if (self.draft.cell.skew < 0 || stored.observation_gaps.is_ahead_of_wall_clock) && !have_writes_ended {
             self.mark_observation_gap();
         }
     }
@@ -534,7 +534,7 @@ impl Observer<'_> {
 
     fn mark_observation_gap(&mut self) {
         let Some(stored) = &mut self.draft.cell.probes.last_known else { return };
-        Arc::make_mut(stored).timing.gap = Some(self.draft.now);
+        Arc::make_mut(stored).observation_gaps.last_gap_end = Some(self.draft.now);
         self.draft.last_known = Some(stored.clone());
     }
 
@@ -565,7 +565,7 @@ impl Observer<'_> {
         let before = std::mem::replace(&mut self.draft.cell.probes.foreign, foreign);
         // Report that a member belongs to the replaced cluster only while the new cluster has a leader, because that
         // report advises stopping the member. During an election, the report is postponed.
-        let has_leader = evidence.voters.as_ref().is_some_and(|quorum_read| quorum_read.cluster_id == own_id);
+        let has_leader = evidence.quorum_read.as_ref().is_some_and(|quorum_read| quorum_read.cluster_id == own_id);
         let ProbeState { foreign, reported_as_replaced: reported, .. } =
             &mut self.draft.cell.probes;
         reported.retain(|member| foreign.contains_key(member));

@@ -3,7 +3,7 @@
 use super::Observer;
 use crate::{
     base::id::NodeName,
-    cell::{Cell, respond::fault::domain_of},
+    cell::{Cell, respond::fault::component_for},
     journal::{
         health::{ClusterComponent, ComponentHealthChange, HealthChanged, UnhealthyVerdict},
         record::Record,
@@ -41,7 +41,7 @@ impl Cell {
     /// its duration.
     pub(super) fn backdate_node_verdicts(&self, mut nodes: Judgement) -> Judgement {
         for (part, unhealthy) in &self.state.health {
-            let since = unhealthy.changed.unwrap_or(unhealthy.since);
+            let since = unhealthy.verdict_changed_at.unwrap_or(unhealthy.since);
             if let ClusterComponent::Node(name) = part
                 && let Some(state) = nodes.nodes.get_mut(name)
                 && state.node.created <= since
@@ -68,15 +68,15 @@ impl Cell {
         part: ClusterComponent,
         about: RepairComponent,
     ) -> Option<ComponentHealthChange> {
-        let (component, subject) = (domain_of(about), self.build_subject("", Vec::new()));
+        let (component, subject) = (component_for(about), self.build_subject("", Vec::new()));
         let recorded = self.state.health.get(&part);
-        if component.is_well(self, &subject)? {
-            return recorded.map(|_| ComponentHealthChange { part, unhealthy: None });
+        if component.is_healthy(self, &subject)? {
+            return recorded.map(|_| ComponentHealthChange { component: part, unhealthy: None });
         }
         let (verdict, why) = component.verdict(self, &subject);
         let is_recorded = recorded.is_some_and(|unhealthy| unhealthy.current.verdict == verdict);
         (!is_recorded).then_some(ComponentHealthChange {
-            part,
+            component: part,
             unhealthy: Some(UnhealthyVerdict { verdict, why }),
         })
     }
@@ -95,7 +95,7 @@ impl Cell {
         let unhealthy = unhealthy.filter(is_new).map(|(name, state)| {
             let (verdict, why) = (state.verdict.label().to_owned(), state.why.to_string());
             ComponentHealthChange {
-                part: ClusterComponent::Node(name.clone()),
+                component: ClusterComponent::Node(name.clone()),
                 unhealthy: Some(UnhealthyVerdict { verdict, why }),
             }
         });
@@ -107,7 +107,7 @@ impl Cell {
         };
         let resolved = self.state.health.keys().filter(is_resolved);
         unhealthy
-            .chain(resolved.map(|part| ComponentHealthChange { part: part.clone(), unhealthy: None }))
+            .chain(resolved.map(|part| ComponentHealthChange { component: part.clone(), unhealthy: None }))
             .collect()
     }
 }

@@ -33,8 +33,8 @@ impl Observer<'_> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let last_known = cell.probes.last_known.as_deref();
         let checkpoint = last_known.and_then(|last_known| Some(last_known.checkpoint.as_ref()?.hash.revision));
-        let revision = last_known.map_or(0, |last_known| last_known.voters.revision);
-        let probe = cell.last_observation().filter(|probe| probe.evidence.voters.is_some());
+        let revision = last_known.map_or(0, |last_known| last_known.quorum_read.revision);
+        let probe = cell.last_observation().filter(|probe| probe.evidence.quorum_read.is_some());
         let is_due = probe.zip(cell.probes.last_hash_request).is_none_or(|(probe, (at, hashed_revision))| {
             checkpoint != Some(revision)
                 && (now.since(at) >= hash_interval(probe)
@@ -50,7 +50,7 @@ impl Observer<'_> {
     /// Raises or ends a doubt. Must run before the probe updates the last known state.
     pub(super) fn update_doubts(&mut self, probe: &Observation) {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let Some(read) = &probe.evidence.voters else { return };
+        let Some(read) = &probe.evidence.quorum_read else { return };
         let (last_known, context) = (cell.probes.last_known.as_deref(), cell.verdict_context());
         if !probe.judgement.voters_current {
             // A read that began before the stored one ended can be lower within one history.
@@ -63,7 +63,7 @@ impl Observer<'_> {
             return;
         }
         // A rebuild ends the doubts with its own loss record.
-        if context.doubts.is_empty() || context.built == Some(read.cluster_id) {
+        if context.doubts.is_empty() || context.rebuilt_cluster_id == Some(read.cluster_id) {
             return;
         }
         let attested = last_known.filter(|last_known| last_known.are_all_voters_attested(context.attested, now));
@@ -79,7 +79,7 @@ impl Observer<'_> {
     /// Journals a doubt about the cluster that `probe` has read.
     pub(in crate::cell) fn raise_doubt(&mut self, sign: DoubtSign, probe: &Observation) {
         let last_known = self.draft.cell.probes.last_known.as_deref();
-        if let Some((read, last_known)) = probe.evidence.voters.as_ref().zip(last_known) {
+        if let Some((read, last_known)) = probe.evidence.quorum_read.as_ref().zip(last_known) {
             let doubt = HistoryDoubt::new(sign, read, &probe.evidence, last_known, self.draft.now);
             self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Raised(doubt)));
         }
@@ -93,16 +93,16 @@ impl Observer<'_> {
             let data = probe.evidence.members.get(name)?.data.value()?;
             let is_copy = member.voter
                 && !member.quiesced
-                && member.replaced.is_none()
-                && data.revision_bounds.is_some_and(|(least, _)| least == last_known.voters.revision)
+                && member.data_replaced_reason.is_none()
+                && data.revision_bounds.is_some_and(|(least, _)| least == last_known.quorum_read.revision)
                 && last_known.has_same_wal(&probe.evidence, name) == Some(false);
-            Some((name.clone(), data.mark.as_ref().filter(|_| is_copy)?.clone()))
+            Some((name.clone(), data.wal_identity.as_ref().filter(|_| is_copy)?.clone()))
         });
         let copies: Vec<_> = copies.collect();
-        let starts_members = || collect_action_calls(&run.plan.steps).iter().any(|it| it.traits.releases);
+        let starts_members = || collect_action_calls(&run.plan.steps).iter().any(|it| it.traits.returns_member_to_service);
         if !copies.is_empty() && starts_members() {
             for (name, wal_mark) in copies {
-                Arc::make_mut(last_known).marks.insert(name, wal_mark);
+                Arc::make_mut(last_known).wal_identities.insert(name, wal_mark);
             }
             self.draft.last_known = Some(last_known.clone());
         }

@@ -90,20 +90,20 @@ impl Observer<'_> {
     /// only while a majority keeps its data. Must run before the probe updates the stored observation.
     pub(super) fn check_for_lost_writes(&mut self, probe: &Observation) {
         let cell = &self.draft.cell;
-        let read = probe.evidence.voters.as_ref();
+        let read = probe.evidence.quorum_read.as_ref();
         let (Some(last_known), Some(current_read)) = (cell.probes.last_known.as_deref(), read) else { return };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
-        let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built.is_some());
+        let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built_cluster_id.is_some());
         let is_recorded = cell.state.losses.values().any(|loss| loss.at >= last_known.at);
-        if current_read.cluster_id != last_known.voters.cluster_id
+        if current_read.cluster_id != last_known.quorum_read.cluster_id
             || is_rebuilt
             || is_recorded
             || !is_survivor_outvoted(probe, last_known, current_read)
         {
             return;
         }
-        let revisions = (last_known.voters.revision, current_read.revision);
+        let revisions = (last_known.quorum_read.revision, current_read.revision);
         self.record_history_loss(probe, current_read, UnboundedReason::LostHistory, revisions);
     }
 
@@ -114,7 +114,7 @@ impl Observer<'_> {
         attribution: Attribution,
     ) -> Option<LossId> {
         let state = &self.draft.cell.state;
-        let (read, doubt) = (probe.evidence.voters.as_ref()?, state.doubts.open.last()?);
+        let (read, doubt) = (probe.evidence.quorum_read.as_ref()?, state.doubts.open.last()?);
         let recorded = state.losses.values().rev().find(|loss| {
             loss.at > doubt.last_seen
                 && loss.loss.upper == LossUpperBound::Unknown(UnboundedReason::LostHistory)
@@ -182,22 +182,22 @@ impl Observer<'_> {
 /// about the history, this cannot be undone by stopping them.
 fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, current_read: &QuorumRead) -> bool {
     let (mut emptied, mut is_emptied_voting, mut is_survivor_voting) = (0, false, false);
-    for (name, voter) in before.voters.voters() {
+    for (name, voter) in before.quorum_read.voters() {
         let readings = probe.evidence.members.get(name);
         let Some((data, known_wal_mark)) =
-            readings.and_then(|one| one.data.value()).zip(before.marks.get(name))
+            readings.and_then(|one| one.data.value()).zip(before.wal_identities.get(name))
         else {
             continue;
         };
         let status = readings.and_then(|one| one.client.value());
         let is_voting =
             status.is_some_and(|status| status.member_id == voter.id && status.leader.is_some());
-        if data.state == DataState::Present && data.mark.as_ref().is_none_or(|current| current == known_wal_mark) {
+        if data.state == DataState::Present && data.wal_identity.as_ref().is_none_or(|current| current == known_wal_mark) {
             is_survivor_voting |= is_voting;
         } else if current_read.members.get(name).is_some_and(|listed| listed.id == voter.id) {
             emptied += 1;
             is_emptied_voting |= is_voting && data.state == DataState::Present;
         }
     }
-    emptied > before.voters.voters().count() / 2 && is_emptied_voting && is_survivor_voting
+    emptied > before.quorum_read.voters().count() / 2 && is_emptied_voting && is_survivor_voting
 }

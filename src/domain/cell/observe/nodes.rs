@@ -163,7 +163,7 @@ impl Observer<'_> {
         probes.probe_requested_at = Some(now);
         let hosts = self.draft.cell.hosts_to_probe();
         let pods = self.draft.cell.nodes_needing_pod_list(now);
-        let request = NodeProbeRequest { hosts, pods, leases: has_open_incident_or_run || has_api_just_recovered, was_silent: was_last_probe_slow };
+        let request = NodeProbeRequest { hosts, pods, list_leases: has_open_incident_or_run || has_api_just_recovered, was_last_probe_slow: was_last_probe_slow };
         self.draft.effects.push(Effect::LookAtNodes(request));
     }
 
@@ -214,7 +214,7 @@ impl Observer<'_> {
             self.draft.executor(id).cancel_if_node_replaced();
         }
         self.draft.incident_handler().open_alerted_incidents();
-        self.draft.incident_handler().open_triggered_incidents(/* after a node probe */ true);
+        self.draft.incident_handler().open_probe_triggered_incidents(/* after a node probe */ true);
         self.draft.incident_handler().sample_open_incidents(/* after a node probe */ true);
         let gap = self.smallest_max_gap(/* for_node_probes */ true);
         let probes = &mut self.draft.cell.probes.nodes;

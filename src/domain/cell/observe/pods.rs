@@ -37,7 +37,7 @@ impl PodLists {
             lists.insert(name.clone(), (now, pods.clone().or(before)));
         }
         lists.retain(|name, (_, pods)| {
-            let state = nodes.nodes.get_mut(name).filter(|state| state.is_silent());
+            let state = nodes.nodes.get_mut(name).filter(|state| state.is_kubelet_unresponsive());
             state.map(|state| state.stuck_pods.clone_from(pods)).is_some()
         });
     }
@@ -52,7 +52,7 @@ impl Cell {
             .filter(|subject| self.is_about_node(subject))
             .filter_map(|subject| subject.node())
             .chain(self.down_nodes().map(|(name, _)| name.as_str()))
-            .filter(|name| self.node(name).is_some_and(NodeState::is_silent))
+            .filter(|name| self.node(name).is_some_and(NodeState::is_kubelet_unresponsive))
             .filter(|name| listed_at(name).is_none_or(|at| now.since(at) >= LIST_INTERVAL))
             .collect();
         due.sort_by_key(|name| (listed_at(name), *name));

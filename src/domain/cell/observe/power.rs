@@ -96,7 +96,7 @@ impl Cell {
                 && self.machines().power_of(host.as_str()).is_some()
         };
         self.inventory().has_power()
-            && ((self.last_observation().is_none() && self.probes.failed.is_none())
+            && ((self.last_observation().is_none() && self.probes.last_error.is_none())
                 || self.unreachable_member_hosts().any(is_unread))
     }
 
@@ -194,7 +194,7 @@ impl Observer<'_> {
 
     fn changed_mapping(&self, host: &HostName, reading: &PowerReading) -> Option<PowerMapping> {
         let cell = &self.draft.cell;
-        let controller = cell.inventory().hosts.get(host)?.power.as_ref()?.controller_entry();
+        let controller = cell.inventory().hosts.get(host)?.power.as_ref()?.controller_and_machine();
         let mapping =
             PowerMapping { host: host.clone(), controller, check: reading.check_mapping()? };
         let stored = cell.state.power_mappings.get(host);

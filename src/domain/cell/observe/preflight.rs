@@ -113,9 +113,9 @@ impl Cell {
         let failed_finding = |capability, text: &str| Finding::new(capability, self.name(), Err(text.to_owned()));
         let warnings = self.probes.warnings.iter();
         let findings =
-            warnings.filter(|one| matches!(one.about, WarningKind::Members | WarningKind::Vantage));
+            warnings.filter(|one| matches!(one.kind, WarningKind::Members | WarningKind::Vantage));
         let findings = findings.map(move |one| failed_finding(Capability::Inventory, &one.text));
-        let disks = self.probes.warnings.iter().filter(|one| one.about == WarningKind::DiskSpace);
+        let disks = self.probes.warnings.iter().filter(|one| one.kind == WarningKind::DiskSpace);
         let findings = findings.chain(disks.map(move |one| failed_finding(Capability::Data, &one.text)));
         let no_responses = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         let no_responses =

@@ -92,7 +92,7 @@ impl Cell {
     pub fn lasting_change(&self, run: &Run) -> Option<(String, bool)> {
         let spec = |action: &str| self.setup.catalogue.get(action);
         let may_last = |action: &str| {
-            spec(action).is_some_and(|it| it.changes_by.is_some() || it.lasts_without_undo)
+            spec(action).is_some_and(|it| it.changes_argument.is_some() || it.lasts_without_undo)
         };
         let known = run.step_with_possible_effect(|action| {
             spec(action).is_some_and(|it| it.survives_rollback)

@@ -33,7 +33,7 @@ impl Cell {
             ..cluster_problem(kind, summary)
         }));
         for warning in &self.probes.warnings {
-            match warning.about {
+            match warning.kind {
                 WarningKind::Split => all.push(cluster_problem(
                     ProblemKind::Split,
                     format!("etcd in {name} has split into two clusters, each with a leader."),
@@ -129,7 +129,7 @@ impl Cell {
     /// The problem of a cluster whose last probe failed, or that has none although it is late or was unhealthy.
     fn unprobed_problem(&self, now: Time) -> Option<(ProblemKind, String)> {
         let (name, probes) = (self.name(), &self.probes);
-        if let Some(why) = &probes.failed {
+        if let Some(why) = &probes.last_error {
             let summary = format!("etcd in {name} could not be probed: {}", text::sentence(why));
             return Some((ProblemKind::EtcdUnknown, summary));
         }
@@ -171,7 +171,7 @@ fn classify_unproven(probe: &Observation) -> ProblemKind {
     if judgement.isolation.is_some() && probe.leaderless_voters().is_empty() {
         return ProblemKind::Isolated;
     }
-    if evidence.voters.is_some() {
+    if evidence.quorum_read.is_some() {
         // A read has succeeded. It is either not trusted, or one of two clusters answered it.
         let is_trusted = judgement.voters_current;
         return if is_trusted { ProblemKind::EtcdUnknown } else { ProblemKind::HistoryChanged };
@@ -179,7 +179,7 @@ fn classify_unproven(probe: &Observation) -> ProblemKind {
     let voters = || judgement.voters.iter().filter_map(|name| evidence.members.get(name));
     let statuses = || voters().filter_map(|readings| readings.client.value());
     if statuses().any(|status| status.leader.is_some()) {
-        return if evidence.refused { ProblemKind::EtcdUnknown } else { ProblemKind::NotServing };
+        return if evidence.was_read_rejected { ProblemKind::EtcdUnknown } else { ProblemKind::NotServing };
     }
     let has_leader_metrics = || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
     if has_leader_metrics().any(|has_leader| has_leader) {

@@ -22,7 +22,7 @@ impl Cell {
         let streaks = self.streaks_of(incident.id);
         let may_have_fault = incident.confirmed_at.is_some()
             || incident.is_repairing()
-            || incident.operator_call.is_some()
+            || incident.open_ask_or_escalation.is_some()
             || streaks.confirming.progress().samples > 0
             || (response.about.uses_custom_evidence() && streaks.first_sample.is_none());
         let is_unchecked = incident.decision_reason() == Some(Reason::Unknown);
@@ -122,7 +122,7 @@ impl Cell {
                 history.succeeded_at.map(|at| at.after(every.saturating_mul(OVERDUE_INTERVALS)));
             let overdue_at =
                 overdue_at.filter(|overdue_at| *overdue_at < now && rules.is_some_and(|it| it.may_be_scheduled()));
-            let (since, what) = match (&history.failed_at, overdue_at.zip(history.succeeded_at)) {
+            let (since, what) = match (&history.failed_step, overdue_at.zip(history.succeeded_at)) {
                 (_, Some((overdue_at, at))) => {
                     (overdue_at, format!("has not succeeded since {}", text::time(at)))
                 }

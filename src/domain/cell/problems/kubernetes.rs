@@ -27,7 +27,7 @@ impl Cell {
             all.push(Problem::new(kind, ProblemSubject::Cluster, since.unwrap_or(now), summary));
         };
         let record = self.state.health.get(&ClusterComponent::Api);
-        let since = record.map(|record| record.changed.unwrap_or(record.since));
+        let since = record.map(|record| record.verdict_changed_at.unwrap_or(record.since));
         match seen.servers.verdict {
             ApiServerVerdict::Down => {
                 add(ProblemKind::ApiDown, since, format!("The Kubernetes API of {name} is down."));

@@ -73,7 +73,7 @@ impl Cell {
         // An operator need not wait for a member's grace period.
         let absent_voters = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
         bindings.values.insert("away".into(), Value::list(absent_voters.collect()));
-        let (next, end) = (incident.map_or(0, |one| one.rung), response.ladder.len());
+        let (next, end) = (incident.map_or(0, |one| one.next_rung), response.ladder.len());
         let rung = incident.and_then(|one| IncidentGuards::new(self, one, response, now).rung());
         let rung = rung.or_else(|| response.first_eligible_rung(next..end, &bindings));
         let rung = rung.or_else(|| response.first_eligible_rung(0..next, &bindings));

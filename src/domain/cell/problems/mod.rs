@@ -184,7 +184,7 @@ impl Cell {
             lacks_quorum
                 && response.is_some_and(|response| response.about == RepairComponent::Etcd)
                 && !incident.is_repairing()
-                && incident.operator_call.is_none()
+                && incident.open_ask_or_escalation.is_none()
         };
         let others = self.state.open_incidents();
         let others = others.filter(|one| !listed.contains(&one.id) && !is_symptom(one));
@@ -215,7 +215,7 @@ impl Cell {
             Some(run) => run.is_awaiting_approval().then_some(OperatorNeed::Approval),
             None => {
                 let incident = self.state.incidents.get(&problem.incident?)?;
-                incident.operator_call.as_ref().map(|_| OperatorNeed::Decision)
+                incident.open_ask_or_escalation.as_ref().map(|_| OperatorNeed::Decision)
             }
         }
     }
@@ -224,7 +224,7 @@ impl Cell {
     /// reading says so.
     fn observed_problems(&self, now: Time) -> Vec<Problem> {
         let mut all = Vec::new();
-        if !self.setup.is_retired {
+        if !self.setup.is_removed_from_inventory {
             self.add_etcd_problems(now, &mut all);
             self.add_kubernetes_problems(now, &mut all);
             self.add_undated_journal_problems(now, &mut all);
@@ -296,7 +296,7 @@ impl Cell {
                 .rules
                 .playbooks
                 .get(&run.plan.playbook)
-                .is_some_and(|playbook| playbook.is_upkeep());
+                .is_some_and(|playbook| playbook.is_database_maintenance());
         (is_related && !is_futile && self.subject_of_run(run).about == about).then_some(run)
     }
 

@@ -111,6 +111,6 @@ impl Cell {
         let had_quorum = record.current.verdict == "degraded";
         let is_probed = self.probes.observation.is_some();
         (is_probed && had_quorum != problem.kind.is_without_quorum())
-            .then(|| record.changed.unwrap_or(record.since))
+            .then(|| record.verdict_changed_at.unwrap_or(record.since))
     }
 }

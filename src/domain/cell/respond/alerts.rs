@@ -15,7 +15,7 @@ use crate::{
     cell::{
         effect::TelemetryEvent,
         respond::{
-            fault::domain_of,
+            fault::component_for,
             variables::{response_bindings, subject_signals},
         },
     },
@@ -97,17 +97,16 @@ impl IncidentHandler<'_> {
         for subject in subjects {
             self.open_incident_if_triggered(&subject, None);
         }
-        self.open_probe_detected_incidents(|response| response.opens_by_poll);
+        self.open_probe_detected_incidents(|response| response.is_always_probe_triggered);
     }
 
     /// Opens the incidents that the cluster's `triggers` leave to probes, after a node probe if `after_node_probe` is
     /// true, and otherwise after a full etcd probe. Any etcd fault that affects clients makes the next probe a full
     /// one.
-    #[deprecated(note = "RENAME open_probe_triggered_incidents")]
-    pub(in crate::cell) fn open_triggered_incidents(&mut self, after_node_probe: bool) {
+    pub(in crate::cell) fn open_probe_triggered_incidents(&mut self, after_node_probe: bool) {
         if self.draft.cell.setup.cluster.has_probe_trigger() {
             self.open_probe_detected_incidents(|response| {
-                response.follows_triggers && response.about.is_of_kubernetes() == after_node_probe
+                response.follows_triggers && response.about.is_repaired_through_kubernetes() == after_node_probe
             });
         }
     }
@@ -117,7 +116,7 @@ impl IncidentHandler<'_> {
         let rules = self.draft.cell.setup.rules.clone();
         let selected = rules.responses.values().filter(|response| is_selected(response));
         for response in selected {
-            for subject in domain_of(response.about).candidate_subjects(&self.draft.cell, response) {
+            for subject in component_for(response.about).candidate_subjects(&self.draft.cell, response) {
                 let is_open = self.draft.cell.state.open_incident_for(&subject).is_some();
                 if !is_open
                     && !self.is_at_incident_limit(&subject)
@@ -125,7 +124,7 @@ impl IncidentHandler<'_> {
                 {
                     self.open_incident(&subject, Labels::new([("", ""); 0]), None);
                     // Monitoring may fail with the cluster, so read its silences while it still answers.
-                    self.draft.cell.probes.reconcile_due = self.draft.now;
+                    self.draft.cell.probes.alert_fetch_due = self.draft.now;
                 }
             }
         }
@@ -138,8 +137,8 @@ impl IncidentHandler<'_> {
             return;
         };
         if self.draft.cell.state.open_incident_for(subject).is_some()
-            || self.draft.cell.setup.is_retired
-            || !response.is_alerted_in(self.draft.cell.inventory())
+            || self.draft.cell.setup.is_removed_from_inventory
+            || !response.is_alert_triggered_in(self.draft.cell.inventory())
         {
             return;
         }
@@ -163,7 +162,7 @@ impl IncidentHandler<'_> {
     }
 
     fn open_incident(&mut self, subject: &Subject, alert: Labels, arrived: Option<Time>) {
-        if self.draft.cell.setup.is_retired {
+        if self.draft.cell.setup.is_removed_from_inventory {
             return;
         }
         if self.is_at_incident_limit(subject) {

@@ -28,7 +28,7 @@ impl IncidentHandler<'_> {
     /// Ends a pass down the ladder that is between rungs, because no further rung applies or the incident closes.
     /// Returns whether such a pass was in progress.
     pub(in crate::cell) fn end_ladder_pass(&mut self, id: IncidentId) -> bool {
-        let incident = self.draft.incident(id).filter(|one| one.rung > 0 && !one.is_repairing());
+        let incident = self.draft.incident(id).filter(|one| one.next_rung > 0 && !one.is_repairing());
         let last = incident.and_then(|incident| incident.runs.last().cloned());
         let Some((run, _, Some(outcome))) = last else { return false };
         self.write_incident_event(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
@@ -55,7 +55,7 @@ impl IncidentHandler<'_> {
     /// change does not count, and nor does a backup or one of the response's diagnostics.
     fn end_manual_run(&mut self, run: &Run, outcome: Outcome) {
         let is_backup =
-            collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.measures);
+            collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.has_measurements);
         let is_exempt = (outcome == Outcome::Undone || is_backup)
             && !run.has_changed(ChangeScope::affects_cluster);
         let run_subject = self.draft.cell.subject_of_run(run);
@@ -68,7 +68,7 @@ impl IncidentHandler<'_> {
     fn end_rung(&mut self, id: IncidentId, run: &Run, outcome: Outcome) {
         let Some(incident) = self.draft.incident(id) else { return };
         let response = self.draft.cell.response(incident.subject.response.as_str());
-        let rung = response.and_then(|one| one.rung_of(&run.plan.playbook, incident.rung));
+        let rung = response.and_then(|one| one.rung_of(&run.plan.playbook, incident.next_rung));
         let (is_optional, is_retried) =
             rung.map_or((false, false), |(_, rung)| (rung.is_optional, rung.is_retried));
         let will_ask_again = is_retried && response.is_some_and(|one| is_unanswered(one, run));
@@ -81,14 +81,14 @@ impl IncidentHandler<'_> {
             || incident.snooze_at(self.draft.now).is_some();
         let continues_ladder = !stops_ladder
             && response
-                .is_some_and(|one| incident.rung < one.ladder.len() && !was_node_busy(one, run))
+                .is_some_and(|one| incident.next_rung < one.ladder.len() && !was_node_busy(one, run))
             && (has_failed || will_ask_again || (is_optional && run.approval_failure().is_some()));
         let is_last = !continues_ladder && incident.open_runs().all(|(open, _)| open == run.id);
         let subject = incident.subject.clone();
         if !is_last {
             // Unless it was denied, an optional rung is offered again if a guard blocks the next one.
             let is_tried = !is_optional || run.denied.is_some();
-            let streaks = Streaks { is_tried, ..self.draft.cell.streaks_of(id) };
+            let streaks = Streaks { earlier_rung_already_tried: is_tried, ..self.draft.cell.streaks_of(id) };
             self.draft.cell.streaks.insert_mut(id, streaks);
         }
         self.write_incident_event(id, IncidentEvent::RungEnded { run: run.id, outcome, is_last });
@@ -127,7 +127,7 @@ impl IncidentHandler<'_> {
         let attempts = cell.attempts_for((&response, &subject), Some(playbook), self.draft.now);
         let Some(until) = attempts.backoff_until(&response.guards.backoff) else { return };
         let reason = Reason::Backoff;
-        if self.draft.incident(id).is_some_and(|incident| incident.operator_call.is_some()) {
+        if self.draft.incident(id).is_some_and(|incident| incident.open_ask_or_escalation.is_some()) {
             let response = subject.response;
             return self.draft.telemetry.push(TelemetryEvent::Skipped { response, reason });
         }

@@ -16,7 +16,7 @@ use crate::{
         },
         effect::TelemetryEvent,
         respond::{
-            fault::domain_of,
+            fault::component_for,
             variables::{response_bindings, subject_signals},
         },
     },
@@ -56,7 +56,7 @@ impl IncidentHandler<'_> {
             let until = incident.decision.as_ref().and_then(|current| current.until);
             let has_sample = self.draft.cell.streaks_of(incident.id).first_sample.is_some();
             until.is_some_and(|until| until <= self.draft.now)
-                && (has_sample || self.draft.cell.probes.failed.is_some())
+                && (has_sample || self.draft.cell.probes.last_error.is_some())
         };
         let due = self.draft.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
         for id in due.collect::<Vec<_>>() {
@@ -127,7 +127,7 @@ impl IncidentHandler<'_> {
         let (has_open_run, has_paged) = self
             .draft
             .incident(id)
-            .map_or((false, false), |one| (one.is_repairing(), one.operator_call.is_some()));
+            .map_or((false, false), |one| (one.is_repairing(), one.open_ask_or_escalation.is_some()));
         if !has_open_run && self.dispatch_diagnostic(id, &response) {
             return true;
         }
@@ -216,7 +216,7 @@ impl IncidentHandler<'_> {
             self.draft.cell.attempts_for((response, &incident.subject), None, self.draft.now);
         let tried = tried.attempts_within(limit.per, self.draft.now);
         decision.reason.is_some_and(Reason::is_playbook_specific)
-            && (!self.draft.cell.streaks_of(id).is_tried || self.has_worsened(incident, response))
+            && (!self.draft.cell.streaks_of(id).earlier_rung_already_tried || self.has_worsened(incident, response))
             && tried + 1 < limit.max as usize
             && self.earlier_rung_applies(incident, response)
     }
@@ -225,7 +225,7 @@ impl IncidentHandler<'_> {
     fn has_worsened(&self, incident: &Incident, response: &Response) -> bool {
         let cell = &self.draft.cell;
         let run = incident.runs.last().and_then(|(run, ..)| cell.state.runs.get(run));
-        let failure = domain_of(response.about).latest_failure(cell);
+        let failure = component_for(response.about).latest_failure(cell);
         run.zip(failure).is_some_and(|(run, failure)| failure > run.started_at)
     }
 
@@ -235,11 +235,11 @@ impl IncidentHandler<'_> {
             subject_signals(&self.draft.cell, &incident.subject, response, self.draft.now);
         let bindings =
             response_bindings(&self.draft.cell, &incident.subject, &signals, self.draft.now);
-        let mut earlier = response.ladder.iter().take(incident.rung);
+        let mut earlier = response.ladder.iter().take(incident.next_rung);
         earlier.any(|rung| {
             !rung.is_diagnostic
                 && !rung.is_retried
-                && !incident.has_used_up(rung)
+                && !incident.has_already_run_once_rung(rung)
                 && rung.applies(&bindings)
         })
     }
@@ -262,7 +262,7 @@ impl IncidentHandler<'_> {
             return;
         }
         let verdict = (decision.reason == Some(Reason::NotConfirmed))
-            .then(|| domain_of(response.about).verdict(&self.draft.cell, &incident.subject).0);
+            .then(|| component_for(response.about).verdict(&self.draft.cell, &incident.subject).0);
         let guards = || IncidentGuards::new(&self.draft.cell, incident, response, self.draft.now);
         let playbook = (decision.reason == Some(Reason::Observe))
             .then(|| Some(guards().rung()?.1.playbook.clone()))
@@ -389,7 +389,7 @@ impl IncidentHandler<'_> {
 
 /// Whether a run destroyed data, or may have.
 pub(in crate::cell) fn is_destructive(run: &Run) -> bool {
-    run.plan.destroys == DestructionLevel::Data && run.past_return.is_some()
+    run.plan.destroys == DestructionLevel::Data && run.point_of_no_return.is_some()
 }
 
 /// The time since the alert arrived, or since the previous decision's wait ended.

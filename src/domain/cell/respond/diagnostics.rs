@@ -19,7 +19,7 @@ use crate::{
     run::{
         event::{Outcome, RunEvent, RunRecord},
         plan::Plan,
-        transcript::{bounded, transcript},
+        transcript::{truncate_transcript, transcript},
     },
 };
 
@@ -59,7 +59,7 @@ impl IncidentHandler<'_> {
             let event = IncidentEvent::DiagnosticEnded {
                 playbook: rung.playbook.clone(),
                 outcome: Outcome::Failed,
-                output: bounded(format!(
+                output: truncate_transcript(format!(
                     "The playbook cannot be planned for this incident: {error}"
                 )),
             };

@@ -32,8 +32,7 @@ use crate::{
 /// Judges the subjects of one [`RepairComponent`] from the cell's last probe. It is unrelated to zones or racks.
 pub trait FaultDomain: Debug + Sync {
     /// Whether the subject is healthy. `None` if unknown.
-    #[deprecated(note = "RENAME is_healthy")]
-    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool>;
+    fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool>;
 
     /// Whether any probe could show that the subject is healthy. If not, its incident closes when its alerts end.
     fn can_be_probed(&self, cell: &Cell, subject: &Subject) -> bool;
@@ -61,8 +60,7 @@ pub trait FaultDomain: Debug + Sync {
     fn justifies_destruction(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
 
     /// Whether a run's subject has recovered by itself, according to `probe` or else the last probe.
-    #[deprecated(note = "RENAME has_recovered")]
-    fn is_back(&self, cell: &Cell, probe: Option<&Observation>, subject: &Subject) -> bool;
+    fn has_recovered(&self, cell: &Cell, probe: Option<&Observation>, subject: &Subject) -> bool;
 
     /// The guards for any repair of the subject. If `approver_decides` is true, omits the guards that are left to the
     /// operator who approves the run.
@@ -75,16 +73,14 @@ pub trait FaultDomain: Debug + Sync {
     ) -> Vec<Guard>;
 
     /// The message for a run that is cancelled because its subject recovered.
-    #[deprecated(note = "RENAME recovery_message")]
-    fn came_back(&self) -> &'static str;
+    fn recovery_message(&self) -> &'static str;
 
     /// The subject's verdict and its reason, for display. For etcd, both are empty before the first probe.
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String);
 }
 
 /// The logic for the repair component that a response is about.
-#[deprecated(note = "RENAME component_for")]
-pub fn domain_of(about: RepairComponent) -> &'static dyn FaultDomain {
+pub fn component_for(about: RepairComponent) -> &'static dyn FaultDomain {
     match about {
         RepairComponent::Etcd => &EtcdFaultDomain,
         RepairComponent::Node => &NodeFaultDomain,
@@ -111,7 +107,7 @@ impl Cell {
             // subject as unhealthy while an alert is active, so that the incident stays open.
             return Some(!self.has_active_alert(response, subject, now));
         }
-        let is_healthy = || domain_of(response.about).is_well(self, subject);
+        let is_healthy = || component_for(response.about).is_healthy(self, subject);
         match self.evaluate_confirm(response, subject, None, now) {
             Ok(true) => Some(false),
             Err(EvalError::Unknown { .. }) if self.has_active_alert(response, subject, now) => {
@@ -162,9 +158,9 @@ impl Cell {
 
     /// Whether a run built the cluster that the last probe read.
     fn was_rebuilt(&self) -> bool {
-        let read = self.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
+        let read = self.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
         let id = read.map(|set| set.cluster_id);
-        id.is_some() && self.state.runs.values().any(|run| run.built == id)
+        id.is_some() && self.state.runs.values().any(|run| run.built_cluster_id == id)
     }
 }
 
@@ -173,7 +169,7 @@ impl Cell {
 struct EtcdFaultDomain;
 
 impl FaultDomain for EtcdFaultDomain {
-    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
+    fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
         // A single healthy voter may be the whole cluster, or all that a failed rebuild or join has left. It counts as
         // healthy only if no other member is expected.
         let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
@@ -207,7 +203,7 @@ impl FaultDomain for EtcdFaultDomain {
         }
     }
 
-    fn is_back(&self, cell: &Cell, probe: Option<&Observation>, _: &Subject) -> bool {
+    fn has_recovered(&self, cell: &Cell, probe: Option<&Observation>, _: &Subject) -> bool {
         probe.or(cell.last_observation()).is_some_and(|probe| probe.judgement.has_quorum())
     }
 
@@ -216,7 +212,7 @@ impl FaultDomain for EtcdFaultDomain {
         Vec::new()
     }
 
-    fn came_back(&self) -> &'static str {
+    fn recovery_message(&self) -> &'static str {
         "The cluster recovered by itself: quorum is back."
     }
 
@@ -247,7 +243,7 @@ impl NodeFaultDomain {
 }
 
 impl FaultDomain for NodeFaultDomain {
-    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
+    fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
         match Self::subject_state(cell, subject)?.verdict {
             node::NodeVerdict::Ready => Some(true),
             node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable => Some(false),
@@ -285,8 +281,8 @@ impl FaultDomain for NodeFaultDomain {
         None
     }
 
-    fn is_back(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
-        self.is_well(cell, subject) == Some(true)
+    fn has_recovered(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
+        self.is_healthy(cell, subject) == Some(true)
     }
 
     fn guards(
@@ -300,7 +296,7 @@ impl FaultDomain for NodeFaultDomain {
         nodes::node_repair_guards(cell, name, limits.max_unhealthy_nodes, approver_decides)
     }
 
-    fn came_back(&self) -> &'static str {
+    fn recovery_message(&self) -> &'static str {
         "The node is ready and needs no repair."
     }
 
@@ -319,7 +315,7 @@ impl FaultDomain for NodeFaultDomain {
 struct ApiServerFaultDomain;
 
 impl FaultDomain for ApiServerFaultDomain {
-    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
+    fn is_healthy(&self, cell: &Cell, _: &Subject) -> Option<bool> {
         match cell.last_nodes_observation()?.servers.verdict {
             api_server::ApiServerVerdict::Up => Some(true),
             api_server::ApiServerVerdict::Degraded | api_server::ApiServerVerdict::Down => {
@@ -342,7 +338,7 @@ impl FaultDomain for ApiServerFaultDomain {
         None
     }
 
-    fn is_back(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
+    fn has_recovered(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
         cell.last_nodes_observation()
             .is_some_and(|seen| seen.servers.verdict == api_server::ApiServerVerdict::Up)
     }
@@ -351,7 +347,7 @@ impl FaultDomain for ApiServerFaultDomain {
         vec![nodes::etcd_health_guard(cell)]
     }
 
-    fn came_back(&self) -> &'static str {
+    fn recovery_message(&self) -> &'static str {
         "The API servers are up and need no repair."
     }
 
@@ -392,7 +388,7 @@ impl NetworkFaultDomain {
 
 impl FaultDomain for NetworkFaultDomain {
     /// Healthy only if most nodes are ready. Unreachable and unknown nodes show neither a fault nor health.
-    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
+    fn is_healthy(&self, cell: &Cell, _: &Subject) -> Option<bool> {
         let mut counts = Self::readable_node_judgement(cell)?.counts_by_verdict();
         counts.remove(&node::NodeVerdict::Excluded);
         let ready = counts.remove(&node::NodeVerdict::Ready)?;
@@ -413,7 +409,7 @@ impl FaultDomain for NetworkFaultDomain {
         None
     }
 
-    fn is_back(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
+    fn has_recovered(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
         Self::readable_node_judgement(cell).is_some()
     }
 
@@ -421,7 +417,7 @@ impl FaultDomain for NetworkFaultDomain {
         vec![nodes::etcd_health_guard(cell)]
     }
 
-    fn came_back(&self) -> &'static str {
+    fn recovery_message(&self) -> &'static str {
         "The number of unready nodes is now too low to suggest a shared fault."
     }
 

@@ -10,7 +10,7 @@ use crate::{
         Cell,
         admit::guards,
         respond::{
-            fault::domain_of,
+            fault::component_for,
             variables::{missing_reading_or_error, response_bindings, subject_signals},
         },
     },
@@ -41,7 +41,7 @@ impl IncidentHandler<'_> {
         self.end_runs_blocking_repairs();
         self.open_alerted_incidents();
         if !is_shallow {
-            self.open_triggered_incidents(/* after_node_probe */ false);
+            self.open_probe_triggered_incidents(/* after_node_probe */ false);
         }
         self.sample_open_incidents(/* uses_node_probes */ false);
         self.draft.observer().schedule_incident_probe(began);
@@ -83,7 +83,7 @@ impl IncidentHandler<'_> {
         self.record_observation(id, response.about, if is_refuted { Some(true) } else { healthy });
         let mut streaks = self.draft.cell.streaks_of(id);
         streaks.sample(confirms.ok(), healthy, self.draft.now, &response.grace);
-        streaks.is_tried &= self
+        streaks.earlier_rung_already_tried &= self
             .draft
             .incident(id)
             .is_some_and(|incident| self.earlier_rung_applies(incident, response));
@@ -122,7 +122,7 @@ impl IncidentHandler<'_> {
         let is_grace_complete =
             self.draft.cell.streaks_of(id).confirming.is_complete(self.draft.now, &response.grace);
         let (verdict, text) =
-            domain_of(response.about).verdict(&self.draft.cell, &incident.subject);
+            component_for(response.about).verdict(&self.draft.cell, &incident.subject);
         if is_grace_complete && incident.confirmed_at.is_none() {
             let event = IncidentEvent::IncidentConfirmed { verdict, text };
             self.write_incident_event(id, event);
@@ -197,7 +197,7 @@ impl IncidentHandler<'_> {
         let is_manual_repair = |run: &Run| {
             let run_subject = cell.subject_of_run(run);
             run.incident.is_none()
-                && (run.built.is_some() || matches!(run.finished, Some((Outcome::Succeeded, ..))))
+                && (run.built_cluster_id.is_some() || matches!(run.finished, Some((Outcome::Succeeded, ..))))
                 && is_repair(run)
                 && (Some(run_subject.about), &run_subject.subject.labels)
                     == (about, &incident.subject.labels)
@@ -262,7 +262,7 @@ impl IncidentHandler<'_> {
     fn has_no_alerts_or_probes(&self, subject: &Subject, response: &Response) -> bool {
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);
         let has_no_alerts = signals.iter().all(|s| s.firing + s.silenced + s.resolved == 0);
-        has_no_alerts && !domain_of(response.about).can_be_probed(&self.draft.cell, subject)
+        has_no_alerts && !component_for(response.about).can_be_probed(&self.draft.cell, subject)
     }
 
     /// Journals an incident event.

@@ -3,7 +3,7 @@
 use super::{IncidentHandler, subject::RunSubject};
 use crate::{
     base::id::IncidentId,
-    cell::respond::fault::domain_of,
+    cell::respond::fault::component_for,
     etcd::{health::alarm, verdict::Judgement},
     incident::{
         IncidentEvent,
@@ -31,7 +31,7 @@ impl IncidentHandler<'_> {
         about: RepairComponent,
         healthy: Option<bool>,
     ) -> Option<SubjectObservation> {
-        let (cell, component) = (&self.draft.cell, domain_of(about));
+        let (cell, component) = (&self.draft.cell, component_for(about));
         let incident = self.draft.incident(id)?;
         let (subject, before) = (&incident.subject, incident.milestones.condition());
         let etcd = cell.last_observation().filter(|_| about == RepairComponent::Etcd);
@@ -44,7 +44,7 @@ impl IncidentHandler<'_> {
             Some(false) => SubjectCondition::Unhealthy,
             // A single voter ends an outage, even if it is unknown whether other members are expected.
             None if before == Some(SubjectCondition::Down)
-                && component.is_back(cell, None, subject) =>
+                && component.has_recovered(cell, None, subject) =>
             {
                 SubjectCondition::Unhealthy
             }
@@ -63,10 +63,10 @@ impl IncidentHandler<'_> {
         // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
         let health_record = health_record.filter(|_| write_blocked.is_none_or(do_all_voters_follow));
         let since =
-            health_record.map_or(self.draft.now, |unhealthy| unhealthy.changed.unwrap_or(unhealthy.since));
+            health_record.map_or(self.draft.now, |unhealthy| unhealthy.verdict_changed_at.unwrap_or(unhealthy.since));
         let lacks_quorum =
             etcd.is_some() && write_blocked.is_none() && condition == SubjectCondition::Down;
-        let last_read = cell.probes.last_known.as_ref().map(|last_known| last_known.voters.began);
+        let last_read = cell.probes.last_known.as_ref().map(|last_known| last_known.quorum_read.began);
         Some(SubjectObservation {
             condition,
             verdict: label.to_owned(),

@@ -33,7 +33,7 @@ impl IncidentHandler<'_> {
         (index, rung): (usize, &Rung),
         decision: &Decision,
     ) -> bool {
-        let is_earlier = self.draft.incident(id).is_some_and(|one| index + 1 < one.rung);
+        let is_earlier = self.draft.incident(id).is_some_and(|one| index + 1 < one.next_rung);
         rung.is_retried && is_earlier && decision.action == DecisionAction::Run
     }
 
@@ -71,7 +71,7 @@ impl IncidentHandler<'_> {
         let is_offered = || {
             let incident = self.draft.incident(run.incident?)?;
             let response = self.draft.cell.response(incident.subject.response.as_str())?;
-            let (index, rung) = response.rung_of(&run.plan.playbook, incident.rung)?;
+            let (index, rung) = response.rung_of(&run.plan.playbook, incident.next_rung)?;
             let (_, plan) = self.plan_rung(incident.id, response, rung).ok()?;
             let guards = IncidentGuards::new(&self.draft.cell, incident, response, self.draft.now);
             let is_same = plan.params == run.plan.params

@@ -11,7 +11,7 @@ use crate::{
         id::{HostName, IncidentId},
         time::Time,
     },
-    cell::{Cell, respond::fault::domain_of},
+    cell::{Cell, respond::fault::component_for},
     incident::{Incident, IncidentEvent, QuarantineState},
     rules::response::{RepairComponent, Response},
 };
@@ -87,7 +87,7 @@ impl Cell {
                 let is_in_quarantine =
                     response.quarantine.is_some() && incident.quarantine != QuarantineState::No;
                 let is_inhibiting =
-                    !response.inhibits.is_empty() && domain_of(response.about).may_be_down(self);
+                    !response.inhibits.is_empty() && component_for(response.about).may_be_down(self);
                 matches!(response.about, RepairComponent::Etcd | RepairComponent::Api)
                     && (incident.confirmed_at.is_some()
                         || is_in_quarantine

@@ -33,7 +33,7 @@ pub(in crate::cell) struct CustomAlertDomain;
 impl FaultDomain for CustomAlertDomain {
     /// No probe shows the health of a `host` or `custom` subject. [`Cell::is_response_subject_healthy`] uses its alerts
     /// instead.
-    fn is_well(&self, _: &Cell, _: &Subject) -> Option<bool> {
+    fn is_healthy(&self, _: &Cell, _: &Subject) -> Option<bool> {
         None
     }
 
@@ -51,7 +51,7 @@ impl FaultDomain for CustomAlertDomain {
         None
     }
 
-    fn is_back(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
+    fn has_recovered(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
         assess_last_sample(cell, subject).is_some_and(|(confirms, _)| confirms == Some(false))
     }
 
@@ -59,7 +59,7 @@ impl FaultDomain for CustomAlertDomain {
         Vec::new()
     }
 
-    fn came_back(&self) -> &'static str {
+    fn recovery_message(&self) -> &'static str {
         "The alert is no longer confirmed."
     }
 

@@ -49,7 +49,7 @@ impl Cell {
             return None;
         }
         let (id, cluster) = (run.id.short(), self.name());
-        let abandon_effect = if run.past_return.is_none() {
+        let abandon_effect = if run.point_of_no_return.is_none() {
             "to roll it back"
         } else {
             "to end it after its cleanup steps"
@@ -64,13 +64,13 @@ impl Cell {
     fn may_end_without_operator(&self, run: &Run, probe: &Observation) -> bool {
         run.incident.is_some()
             && self.is_preemptible_run(run)
-            && !self.setup.is_retired
+            && !self.setup.is_removed_from_inventory
             && self.foreign_claim(probe).is_none()
     }
 
     /// Whether a run is working only on non-voters, with no unfinished change to anything else.
     pub(in crate::cell) fn affects_only_non_voters(&self, run: &Run, probe: &Observation) -> bool {
-        if self.subject_of_run(run).about.is_of_kubernetes()
+        if self.subject_of_run(run).about.is_repaired_through_kubernetes()
             || run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
         {
             return false;
@@ -79,7 +79,7 @@ impl Cell {
         let mut works_on_non_voter = false;
         for (path, step_run, traits) in started_mutating_steps(run) {
             let is_unfinished = !matches!(
-                step_run.stage,
+                step_run.status,
                 StepStatus::Done { .. } | StepStatus::Disproved | StepStatus::Skipped
             ) || pending_cleanup.iter().any(|(key, _)| key.step == *path);
             let was_list_read_since = self.probes.last_known.as_deref().is_some_and(|list| list.at >= step_run.at);
@@ -89,7 +89,7 @@ impl Cell {
                 }
                 // A change that names no member may have promoted a learner. Until the member list is read again, it is
                 // unknown which members are voters.
-                None if !traits.is_final && !was_list_read_since => return false,
+                None if !traits.has_no_rollback && !was_list_read_since => return false,
                 Some(_) | None if is_unfinished => return false,
                 Some(_) | None => {}
             }
@@ -112,7 +112,7 @@ fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
     let Some(state) = probe.judgement.members.get(member) else { return true };
     let is_removed = state.id.is_some_and(|id| {
         started_mutating_steps(run).any(|(_, step_run, traits)| {
-            traits.is_final
+            traits.has_no_rollback
                 && step_run.output().is_some()
                 && step_run.args["id"].as_str().and_then(EtcdId::parse) == Some(id)
         })
@@ -123,7 +123,7 @@ fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
 /// Whether a parked run can be rolled back without an operator's check.
 fn may_roll_back_automatically(run: &Run) -> bool {
     // Only an operator can tell the outcome of a step in doubt.
-    let mut stages = run.steps.values().chain(run.entries.values()).map(|step_run| &step_run.stage);
+    let mut stages = run.steps.values().chain(run.cleanup_entries.values()).map(|step_run| &step_run.status);
     run.parked.is_some()
         && !stages.any(|stage| matches!(stage, StepStatus::Doubted { .. }))
         && (run.unwind.is_none() || is_stuck_only_on_start(run))
@@ -136,7 +136,7 @@ fn is_stuck_only_on_start(run: &Run) -> bool {
     run.plan.destroys == DestructionLevel::Nothing
         && run.unwind.as_ref().is_some_and(|unwind| !unwind.is_abandoned())
         && !pending_cleanup.is_empty()
-        && pending_cleanup.iter().all(|(_, entry)| entry.call.traits.releases)
+        && pending_cleanup.iter().all(|(_, entry)| entry.call.traits.returns_member_to_service)
 }
 
 impl IncidentHandler<'_> {
@@ -154,7 +154,7 @@ impl IncidentHandler<'_> {
         let is_done = parking::is_parked_on_final_cleanup(run);
         let done = if is_done { "All steps completed, and their changes are kept. " } else { "" };
         let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
-        let undo = run.past_return.is_none() && !is_done;
+        let undo = run.point_of_no_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted {
             outcome: Outcome::Parked,
             failure,
@@ -171,10 +171,10 @@ impl IncidentHandler<'_> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let run = cell.state.open_runs().find(|run| {
             run.is_active()
-                && run.past_return.is_some()
+                && run.point_of_no_return.is_some()
                 && run.unwind.is_none()
-                && run.steps.values().all(|step_run| step_run.stage != StepStatus::Started)
-                && cell.subject_of_run(run).about.is_of_kubernetes()
+                && run.steps.values().all(|step_run| step_run.status != StepStatus::Started)
+                && cell.subject_of_run(run).about.is_repaired_through_kubernetes()
                 && cell.blocks_quorum_repair(run)
                 && !touches_etcd(cell, run)
                 && cell.preemption_reason(run, now).is_some()
@@ -204,10 +204,10 @@ impl IncidentHandler<'_> {
     fn end_run_blocking_quorum_repair(&mut self) {
         let Some(probe) = self.draft.cell.probes.observation.clone() else { return };
         if !probe.judgement.lacks_quorum() {
-            self.draft.cell.probes.without_quorum = None;
+            self.draft.cell.probes.without_quorum_since = None;
             return;
         }
-        let since = *self.draft.cell.probes.without_quorum.get_or_insert(self.draft.now);
+        let since = *self.draft.cell.probes.without_quorum_since.get_or_insert(self.draft.now);
         let cell = &self.draft.cell;
         let run = cell.state.open_runs().find(|run| {
             cell.blocks_quorum_repair(run) && cell.may_end_without_operator(run, &probe)
@@ -229,7 +229,7 @@ impl IncidentHandler<'_> {
         {
             return;
         }
-        let (id, undo) = (run.id, run.past_return.is_none());
+        let (id, undo) = (run.id, run.point_of_no_return.is_none());
         let outcome = match (run.unwind.is_none() && may_roll_back_automatically(run), undo) {
             (false, _) => Outcome::Parked, // Abandoned.
             (true, true) => Outcome::Cancelled,

@@ -61,7 +61,7 @@ impl Cell {
     /// Why a run must yield to a quorum repair now, if it must. A manual run that began during the outage does not
     /// yield, because it may be the operator's own repair.
     pub(in crate::cell) fn preemption_reason(&self, run: &Run, now: Time) -> Option<String> {
-        if self.setup.is_retired || !self.is_preemptible_run(run) || run.plan.scope.locks.is_empty()
+        if self.setup.is_removed_from_inventory || !self.is_preemptible_run(run) || run.plan.scope.locks.is_empty()
         {
             return None;
         }
@@ -118,7 +118,7 @@ impl IncidentHandler<'_> {
         let Some(why) = self.draft.cell.preemption_reason(run, self.draft.now) else { return };
         let message = format!("{why} This run was abandoned. It had parked: {}", parked.why);
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
-        let undo = run.past_return.is_none() && !parking::is_parked_on_final_cleanup(run);
+        let undo = run.point_of_no_return.is_none() && !parking::is_parked_on_final_cleanup(run);
         let event = RunEvent::UnwindStarted {
             outcome: Outcome::Parked,
             failure,

@@ -13,7 +13,7 @@ use crate::{
     cell::{
         Cell,
         respond::{
-            fault::domain_of,
+            fault::component_for,
             variables::{response_bindings, subject_signals},
         },
     },
@@ -43,7 +43,7 @@ pub(super) fn inhibition_by(
     let inhibitor = cell
         .response(incident.subject.response.as_str())
         .filter(|inhibitor| inhibitor.inhibits.contains(name))?;
-    let component = domain_of(inhibitor.about);
+    let component = component_for(inhibitor.about);
     if component.may_be_down(cell) {
         let (verdict, _) = component.verdict(cell, &incident.subject);
         return Some(format!(
@@ -97,7 +97,7 @@ impl IncidentHandler<'_> {
     pub(super) fn update_quarantine(&mut self, id: IncidentId, response: &Response) -> bool {
         let Some(rule) = quarantine_rule(&self.draft.cell, response) else { return false };
         let Some(incident) = self.draft.incident(id) else { return false };
-        let may_be_down = domain_of(response.about).may_be_down(&self.draft.cell);
+        let may_be_down = component_for(response.about).may_be_down(&self.draft.cell);
         let is_outage_over = !may_be_down && !incident.is_repairing();
         match incident.quarantine {
             QuarantineState::No | QuarantineState::Since(_)

@@ -49,7 +49,7 @@ impl Cell {
                     decision_with_conflict(None, self, incident.id, response, now);
                 let request = || self.rung_request(incident.id, response, &rung?.1);
                 decision.action == DecisionAction::Ask
-                    && request().is_some_and(|it| it.scope.is_wide())
+                    && request().is_some_and(|it| it.scope.locks_cluster_or_control_plane())
             })
         };
         self.is_wide_repair_queued()
@@ -86,7 +86,7 @@ impl Cell {
             cluster.etcd.backups.s3.is_some()
                 && upload.members.iter().all(|name| cluster.member(name.as_str()).is_some())
         };
-        plan.ordered = Some(RequestedRunSettings {
+        plan.manual_or_scheduled = Some(RequestedRunSettings {
             is_routine: true,
             pending_upload: upload.filter(is_possible).cloned(),
             ..RequestedRunSettings::default()
@@ -117,7 +117,7 @@ impl Cell {
         let params = self.setup.rules.manual_params(&playbook.name, BTreeMap::new());
         let mut plan = self.plan(playbook, params).ok()?;
         let run_subject = self.manual_plan_subject(&plan, now);
-        plan.ordered = Some(RequestedRunSettings {
+        plan.manual_or_scheduled = Some(RequestedRunSettings {
             response: run_subject.response.map(|response| response.name.clone()),
             labels: run_subject.subject.labels.clone(),
             is_routine: true,
@@ -181,7 +181,7 @@ impl IncidentHandler<'_> {
             let planned = if playbook.may_be_scheduled() {
                 let upload = last.and_then(|last| last.upload_to_retry(*every, history_began, now));
                 cell.plan_routine(playbook, upload, now)
-            } else if playbook.is_upkeep() {
+            } else if playbook.is_database_maintenance() {
                 cell.plan_upkeep(playbook, *every, now)
             } else {
                 None

@@ -8,7 +8,7 @@ use crate::{
     cell::{
         Cell,
         admit::{decision, guard::Guard},
-        respond::fault::{FaultDomain, domain_of},
+        respond::fault::{FaultDomain, component_for},
     },
     incident::backoff::Subject,
     inventory::Mode,
@@ -44,9 +44,8 @@ impl<'c> RunSubject<'c> {
     }
 
     /// The logic for the subject's repair component.
-    #[deprecated(note = "RENAME component")]
-    pub(in crate::cell) fn fault_domain(&self) -> &'static dyn FaultDomain {
-        domain_of(self.about)
+    pub(in crate::cell) fn component(&self) -> &'static dyn FaultDomain {
+        component_for(self.about)
     }
 
     /// The response's guard settings. Without a response, there are no limits.
@@ -74,7 +73,7 @@ impl<'c> RunSubject<'c> {
     /// The guards specific to the kind of subject, such as etcd or a node. If `approver_decides` is true, omits the
     /// guards that are left to the operator who approves the run.
     pub(in crate::cell) fn component_guards(&self, cell: &Cell, approver_decides: bool) -> Vec<Guard> {
-        self.fault_domain().guards(cell, &self.subject, &self.guard_settings(), approver_decides)
+        self.component().guards(cell, &self.subject, &self.guard_settings(), approver_decides)
     }
 
     /// The repair component's guards for a run in progress. If `is_approved`, omits those that an approver has decided.
@@ -88,10 +87,10 @@ impl<'c> RunSubject<'c> {
         run: &Run,
         is_approved: bool,
     ) -> Vec<Guard> {
-        let is_change = |step_run: &StepRun| matches!(step_run.stage, StepStatus::Done { changed: true, .. });
+        let is_change = |step_run: &StepRun| matches!(step_run.status, StepStatus::Done { changed: true, .. });
         let has_made_change = run.non_notification_steps().any(is_change);
         let was_shown =
-            |objection: &_| run.ask.as_ref().is_some_and(|(_, ask)| ask.shows(objection));
+            |objection: &_| run.approval_request.as_ref().is_some_and(|(_, ask)| ask.shows(objection));
         let mut guards = self.component_guards(cell, /* approver_decides */ false);
         guards.retain(|guard| {
             if has_made_change && matches!(guard, Guard::LeftAlone(_)) {
@@ -132,7 +131,7 @@ impl<'c> RunSubject<'c> {
             RepairComponent::Api => "API servers",
             RepairComponent::Node | RepairComponent::Network => "nodes",
         };
-        let (verdict, why) = self.fault_domain().verdict(cell, &self.subject);
+        let (verdict, why) = self.component().verdict(cell, &self.subject);
         let mut names = self.subject.labels.iter().map(|(label, name)| format!("{label} {name}"));
         Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| component_name.into())))
     }
@@ -227,7 +226,7 @@ impl Cell {
     /// A run's response and subject. For a manual run, this is the response that would have started it.
     pub fn run_response_and_subject(&self, run: &Run) -> Option<(&Arc<Response>, Subject)> {
         let Some(incident) = run.incident else {
-            let settings = run.plan.ordered.as_ref()?;
+            let settings = run.plan.manual_or_scheduled.as_ref()?;
             let response = self.response(settings.response.as_ref()?.as_str())?;
             let subject = self.build_subject(response.name.as_str(), settings.labels.clone());
             return Some((response, subject));

@@ -21,8 +21,7 @@ pub struct Alarm {
     /// `NOSPACE` or `CORRUPT`.
     pub kind: String,
     /// The affected member. `None` if etcd did not name one.
-    #[deprecated(note = "RENAME member_id")]
-    pub about: Option<EtcdId>,
+    pub member_id: Option<EtcdId>,
 }
 
 impl Alarm {
@@ -30,7 +29,7 @@ impl Alarm {
     fn parse(error: &str) -> Option<Self> {
         let field = |name: &str| error.split_whitespace().find_map(|it| it.strip_prefix(name));
         let about = field("memberID:").and_then(|id| id.parse().ok()).map(EtcdId);
-        Some(Self { kind: field("alarm:")?.to_owned(), about })
+        Some(Self { kind: field("alarm:")?.to_owned(), member_id: about })
     }
 }
 
@@ -64,7 +63,7 @@ mod tests {
 
     #[test]
     fn parses_only_alarm_errors() {
-        let alarm = |kind: &str, about| Some(Alarm { kind: kind.into(), about });
+        let alarm = |kind: &str, about| Some(Alarm { kind: kind.into(), member_id: about });
         let cases = [
             (
                 "memberID:9372538179322589801 alarm:NOSPACE ",

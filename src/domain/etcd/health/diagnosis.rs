@@ -50,8 +50,7 @@ pub struct Diagnosis {
     /// Each fault with its remedy, the likeliest cause first.
     pub causes: Vec<String>,
     /// The full report, one finding per line, the most important first.
-    #[deprecated(note = "RENAME full_report")]
-    pub page: String,
+    pub full_report: String,
 }
 
 /// A possible cause of the missing leader. Faults that break more peer connections are listed first.
@@ -112,7 +111,7 @@ pub fn diagnose(
     }));
     lines.extend(diagnoser.unchecked_certificate_notes());
     lines.extend(diagnoser.clock_skew_notes(&skewed_members));
-    Diagnosis { causes, page: lines.join("\n") }
+    Diagnosis { causes, full_report: lines.join("\n") }
 }
 
 /// The median offset of the hosts' clocks from quorate's. With fewer than three hosts it is 0, so quorate's clock is
@@ -163,7 +162,7 @@ impl<'a> Diagnoser<'a> {
     fn appears_working(&self, name: &MemberName) -> bool {
         self.reports.get(name).is_none_or(|TimedHostReport { report, .. }| {
             let is_disk_stalled = report.write_ms.is_some_and(|ms| ms >= STALLED_DISK_MS);
-            report.runs != Some(false) && report.hang_cause.is_none() && !is_disk_stalled
+            report.is_running != Some(false) && report.hang_cause.is_none() && !is_disk_stalled
         })
     }
 
@@ -177,7 +176,7 @@ impl<'a> Diagnoser<'a> {
                     description: text,
                 });
             }
-            if report.is_blank && report.runs == Some(false) {
+            if report.has_no_data && report.is_running == Some(false) {
                 let text = format!(
                     "{name} is not running and has no data. Do not start it without its data. Mount its volume on \
                      {host}, or replace it once the other members have a leader."
@@ -191,7 +190,7 @@ impl<'a> Diagnoser<'a> {
                     self.cluster.name
                 )
             };
-            (report.runs == Some(false)).then(|| DiagnosedFault {
+            (report.is_running == Some(false)).then(|| DiagnosedFault {
                 broken_connections: self.connections_per_member(),
                 description: text(),
             })
@@ -321,7 +320,7 @@ impl<'a> Diagnoser<'a> {
     fn expired_ca_faults(&self) -> Vec<DiagnosedFault> {
         let mut hosts_by_expired_ca = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
         for (name, report) in self.host_reports() {
-            if let Some(ca) = report.authority.as_ref().filter(|ca| ca.until <= self.now) {
+            if let Some(ca) = report.peer_ca.as_ref().filter(|ca| ca.until <= self.now) {
                 hosts_by_expired_ca.entry((ca.until, &ca.owner)).or_default().insert(self.host_name(name));
             }
         }
@@ -400,7 +399,7 @@ impl<'a> Diagnoser<'a> {
     /// as a success. `None` if no test was made.
     fn can_connect(&self, from: &MemberName, to: &MemberName) -> Option<bool> {
         let connection = self.reports.get(from)?.report.peer_connections.get(to)?;
-        let authorities = [from, to].map(|name| self.reports.get(name)?.report.authority.as_ref());
+        let authorities = [from, to].map(|name| self.reports.get(name)?.report.peer_ca.as_ref());
         let has_expired_ca = authorities.into_iter().flatten().any(|ca| ca.until <= self.now);
         Some(
             matches!(connection, PeerConnectResult::Open { .. } | PeerConnectResult::Untold(_))

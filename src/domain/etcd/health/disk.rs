@@ -42,6 +42,6 @@ pub(super) fn disk_space_warnings(evidence: &EtcdEvidence) -> impl Iterator<Item
             "The data disk of {name} {state}. Enlarge the volume, or free space on it without deleting anything in \
              `member/`."
         );
-        Some(Warning { about: WarningKind::DiskSpace, text })
+        Some(Warning { kind: WarningKind::DiskSpace, text })
     })
 }

@@ -252,7 +252,7 @@ mod tests {
         let remembered = judgement.readings_to_retain(&evidence, &case.quiesced);
         let probe = Observation {
             evidence,
-            remembered,
+            retained_readings: remembered,
             judgement,
             survivor: None,
             loss: None,

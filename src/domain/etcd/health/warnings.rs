@@ -63,8 +63,7 @@ impl WarningKind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
     /// The kind of problem.
-    #[deprecated(note = "RENAME kind")]
-    pub about: WarningKind,
+    pub kind: WarningKind,
     /// What is wrong, and what to do.
     pub text: String,
 }
@@ -94,11 +93,11 @@ fn unreadable_voters_warnings(probe: &Observation) -> impl Iterator<Item = Warni
     let is_forming = probe.judgement.quorum == Quorum::Forming;
     let forming_warning = is_forming.then(|| probe.judgement.reason.clone());
     let is_split = !probe.evidence.split_reads.is_empty();
-    let needs_operator = is_split || (probe.evidence.refused && !is_forming);
+    let needs_operator = is_split || (probe.evidence.was_read_rejected && !is_forming);
     let read_error = probe.evidence.read_error.clone().filter(|_| needs_operator);
     let kind = if is_split { WarningKind::Split } else { WarningKind::Unread };
-    let forming_warning = forming_warning.map(|text| Warning { about: WarningKind::Unread, text });
-    forming_warning.into_iter().chain(read_error.map(|text| Warning { about: kind, text }))
+    let forming_warning = forming_warning.map(|text| Warning { kind: WarningKind::Unread, text });
+    forming_warning.into_iter().chain(read_error.map(|text| Warning { kind: kind, text }))
 }
 
 const REVISION_AHEAD_WARNING: &str = "The voters' data has diverged: a voter reported a revision higher than a later linearizable \
@@ -115,9 +114,9 @@ pub fn divergence_warnings(
     earlier_revision: Option<i64>,
     previous: &[Warning],
 ) -> Vec<Warning> {
-    let quorum_read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+    let quorum_read = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
     let Some((quorum_read, earlier_revision)) = quorum_read.zip(earlier_revision) else {
-        return previous.iter().filter(|warning| warning.about == WarningKind::Diverged).cloned().collect();
+        return previous.iter().filter(|warning| warning.kind == WarningKind::Diverged).cloned().collect();
     };
     let index_and_revision = |name, id| {
         let status = probe.evidence.members.get(name)?.client.value()?;
@@ -143,13 +142,13 @@ pub fn divergence_warnings(
         let lacks_revisions = position.zip(first_caught_up).is_some_and(|((applied, revision), (caught_up_index, _))| {
             applied >= *caught_up_index && revision < earlier_revision
         });
-        Some(Warning { about: WarningKind::Diverged, text }).filter(|it| lacks_revisions || previous.contains(it))
+        Some(Warning { kind: WarningKind::Diverged, text }).filter(|it| lacks_revisions || previous.contains(it))
     });
     let mut found: Vec<Warning> = lagging.collect();
     // The members' statuses were requested before the linearizable read, so a status with a higher revision shows
     // divergence. The warning names no member, because nothing shows which side has the right data.
     let is_any_ahead_of_read = positions.iter().flatten().any(|(_, revision)| *revision > quorum_read.revision);
-    let ahead_warning = Warning { about: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
+    let ahead_warning = Warning { kind: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
     if found.is_empty() && (is_any_ahead_of_read || previous.contains(&ahead_warning)) {
         found.push(ahead_warning);
     }
@@ -172,7 +171,7 @@ fn rejection_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
     }
     ports_by_reason.into_iter().map(|(detail, who)| {
         let text = format!("{} cannot be queried: {}", text::list(who), text::sentence(detail));
-        Warning { about: WarningKind::Refused, text }
+        Warning { kind: WarningKind::Refused, text }
     })
 }
 
@@ -185,7 +184,7 @@ fn rejecting_ports(member: &MemberEvidence) -> impl Iterator<Item = (&'static st
 
 /// Warns of differences between the member list and the inventory, and of voters that never started.
 fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<Item = Warning> {
-    let read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+    let read = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
     let all = read.into_iter().flat_map(|read| read.members.iter()).flat_map(|(name, listed)| {
         let member = inventory.members.iter().find(|member| member.name == *name);
         let url_mismatch = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
@@ -202,7 +201,7 @@ fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<I
         });
         [url_mismatch, member.and_then(|member| name_mismatch_warning(member, listed)), unknown, unstarted]
     });
-    all.flatten().map(|text| Warning { about: WarningKind::Members, text })
+    all.flatten().map(|text| Warning { kind: WarningKind::Members, text })
 }
 
 /// Warns of a single-member cluster that lost its quorum because an added voter has never started. The warning gives
@@ -215,7 +214,7 @@ fn stalled_join_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
              `--initial-cluster-state=existing`. Otherwise approve a rebuild from the first voter, which drops {name} \
              and keeps every key. quorate requests that approval after an alert for the lost quorum."
         );
-        Warning { about: WarningKind::Members, text }
+        Warning { kind: WarningKind::Members, text }
     })
 }
 
@@ -240,10 +239,10 @@ fn moved_member_warnings(
             "{name} last ran at {}, but its inventory entry now names {}, so the old machine is not \
              probed.{data_advice} If the old machine is permanently off, run `quorate attest {cluster} {name} --gone \
              --despite-data --reason '…'`.",
-            last_known.voters.members.get(name)?.peer_urls.join(", "),
+            last_known.quorum_read.members.get(name)?.peer_urls.join(", "),
             entry.peer
         );
-        Some(Warning { about: WarningKind::Members, text })
+        Some(Warning { kind: WarningKind::Members, text })
     };
     inventory.members.iter().filter(|entry| last_known.has_entry_moved(entry)).filter_map(warn).collect()
 }
@@ -328,7 +327,7 @@ fn untrusted_source_warnings(last_known: Option<&LastKnownState>) -> impl Iterat
         let text = format!(
             "{member} is serving, but {report}. quorate ignores this source until that is fixed. {advice}."
         );
-        Warning { about: WarningKind::Vantage, text }
+        Warning { kind: WarningKind::Vantage, text }
     })
 }
 
@@ -339,7 +338,7 @@ fn force_flag_warnings(evidence: &EtcdEvidence) -> impl Iterator<Item = Warning>
             "{name} runs with --force-new-cluster ({flag_source}). Its next start will remove all other members from \
              its cluster. Remove the flag before {name} restarts."
         );
-        Some(Warning { about: WarningKind::ForceNewCluster, text })
+        Some(Warning { kind: WarningKind::ForceNewCluster, text })
     })
 }
 
@@ -351,7 +350,7 @@ fn certificate_expiry_warnings(
         let (owner, until) = (&certificate.owner, certificate.until);
         let verb = if until <= now { "expired" } else { "expires" };
         let text = format!("The certificate of {owner} {verb} at {}. Renew it.", text::time(until));
-        Warning { about: WarningKind::Certificate, text }
+        Warning { kind: WarningKind::Certificate, text }
     })
 }
 

@@ -42,12 +42,12 @@ impl LastKnownState {
         judgement: &Judgement,
         inventory: &[Member],
     ) -> Self {
-        let Some((first_voter, listed)) = self.voters.sole_started_voter() else { return self };
+        let Some((first_voter, listed)) = self.quorum_read.sole_started_voter() else { return self };
         let (first_voter, first_id) = (first_voter.clone(), listed.id);
         let is_intact = judgement
             .members
             .get(&first_voter)
-            .is_some_and(|state| state.alive == Some(true) && state.replaced.is_none());
+            .is_some_and(|state| state.alive == Some(true) && state.data_replaced_reason.is_none());
         let list = evidence.member_list_from(&first_voter).unwrap_or_default();
         if !is_intact || list.iter().all(|listed| listed.id != first_id) {
             return self;
@@ -55,16 +55,16 @@ impl LastKnownState {
         for listed in list.iter().filter(|listed| !listed.learner && listed.id != first_id) {
             // Skip a member that is known to have left. It is listed only if the voter's data was reverted to an older
             // state.
-            if self.given_up.contains(&(self.voters.cluster_id, listed.id)) {
+            if self.given_up.contains(&(self.quorum_read.cluster_id, listed.id)) {
                 continue;
             }
-            let known = self.voters.members.iter().find(|(_, known)| known.id == listed.id);
+            let known = self.quorum_read.members.iter().find(|(_, known)| known.id == listed.id);
             let name = match known {
                 Some((name, known)) if !known.learner && known != listed => name.clone(),
                 Some(_) => continue,
                 None => inventory_name_or_url(listed, inventory, &first_voter),
             };
-            Arc::make_mut(&mut self.voters.members).insert(name, listed.clone());
+            Arc::make_mut(&mut self.quorum_read.members).insert(name, listed.clone());
         }
         self
     }

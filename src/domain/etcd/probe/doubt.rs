@@ -92,7 +92,7 @@ impl HistoryDoubt {
         // Hashes are not compared in every probe, so the reads since the checkpoint may be of the new history.
         let checkpoint = last_known.checkpoint.as_deref().filter(|_| sign == DoubtSign::OtherHash);
         let (last_seen, last_revision) =
-            checkpoint.map_or((last_known.at, last_known.voters.revision), |it| (it.at, it.hash.revision));
+            checkpoint.map_or((last_known.at, last_known.quorum_read.revision), |it| (it.at, it.hash.revision));
         Self {
             sign,
             since: now,
@@ -111,7 +111,7 @@ impl HistoryDoubt {
         evidence: &EtcdEvidence,
         last_known: &LastKnownState,
     ) -> bool {
-        let former = last_known.voters.cluster_identity();
+        let former = last_known.quorum_read.cluster_identity();
         if read.cluster_id != former.cluster_id {
             return true;
         }
@@ -129,12 +129,12 @@ impl HistoryDoubt {
 impl LastKnownState {
     /// Whether a member has the WAL directory that it last served with. `None` if unknown.
     pub(crate) fn has_same_wal(&self, evidence: &EtcdEvidence, name: &MemberName) -> Option<bool> {
-        let (known, data) = (self.marks.get(name)?, evidence.members.get(name)?.data.value()?);
-        Some(data.state == DataState::Present && data.mark.as_ref()? == known)
+        let (known, data) = (self.wal_identities.get(name)?, evidence.members.get(name)?.data.value()?);
+        Some(data.state == DataState::Present && data.wal_identity.as_ref()? == known)
     }
 
     fn is_majority(&self, predicate: impl Fn(&MemberName) -> bool) -> bool {
-        let voters = || self.voters.voters();
+        let voters = || self.quorum_read.voters();
         voters().filter(|(name, _)| predicate(name)).count() > voters().count() / 2
     }
 }

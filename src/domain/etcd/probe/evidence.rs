@@ -109,8 +109,8 @@ pub struct MetricsView {
     pub learner: Option<bool>,
     /// `etcd_server_leader_changes_seen_total`, since the process began.
     #[serde(default)]
-    #[deprecated(note = "RENAME leader_changes")]
-    pub elections: Option<i64>,
+    #[serde(rename = "elections")]
+    pub leader_changes: Option<i64>,
     /// `etcd_server_quota_backend_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<i64>,
@@ -134,8 +134,8 @@ pub struct Process {
     /// Whether the host sees connections queue at the client port without being accepted. This proves that the member
     /// serves no clients, whatever the network does. False if not observed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME is_not_accepting_connections")]
-    pub takes_none: bool,
+    #[serde(rename = "takes_none")]
+    pub is_not_accepting_connections: bool,
     /// Where `--force-new-cluster` is set for this process, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forces: Option<String>,
@@ -183,8 +183,8 @@ pub struct DataDirReading {
     pub state: DataState,
     /// The identity of `member/wal`: its inode and birth time. A different one at the same path means that the
     /// directory was recreated, even if the member ID is unchanged. `None` if the host cannot tell.
-    #[deprecated(note = "RENAME wal_identity")]
-    pub mark: Option<String>,
+    #[serde(rename = "mark")]
+    pub wal_identity: Option<String>,
     /// The volumes of the data directory and of a separate WAL directory, even if the directories are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
@@ -194,8 +194,8 @@ pub struct DataDirReading {
     /// Every file system with a persistent ID on the host's devices, mounted or not. Read only if no data is found.
     /// `None` if the host cannot list them all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME attached_file_systems")]
-    pub attached: Option<Vec<String>>,
+    #[serde(rename = "attached")]
+    pub attached_file_systems: Option<Vec<String>>,
     /// If the member's data is absent, the kind of permanent loss that this proves. The host does not report it:
     /// `source_trust` sets it by comparing `volumes` with the volumes that last held the data.
     #[serde(rename = "proves", default, skip_serializing_if = "Option::is_none")]
@@ -212,8 +212,8 @@ pub struct DataDirReading {
     /// True if only the volume's existence was checked, as for a pod, and false if its files were read. A volume whose
     /// files were not read counts as empty if it has replaced the member's original volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME is_only_volume_checked")]
-    pub unopened: bool,
+    #[serde(rename = "unopened")]
+    pub is_only_volume_checked: bool,
     /// The WALs that runs have moved aside in this directory.
     #[serde(rename = "aside", default, skip_serializing_if = "Vec::is_empty")]
     pub quarantined_wals: Vec<QuarantinedWal>,
@@ -225,15 +225,15 @@ impl DataDirReading {
         let (owner, attached, proven_permanence, revision_bounds, quarantined_wals) = (None, None, None, None, Vec::new());
         Self {
             state,
-            mark,
+            wal_identity: mark,
             volumes,
             owner,
-            attached,
+            attached_file_systems: attached,
             proven_permanence,
             revision_bounds,
             exit: None,
             free_bytes: None,
-            unopened: false,
+            is_only_volume_checked: false,
             quarantined_wals,
         }
     }
@@ -370,15 +370,15 @@ pub struct EtcdEvidence {
     /// The certificates that the cluster depends on, as far as they could be read.
     pub certificates: Vec<CertificateValidity>,
     /// The result of the linearizable read, if it succeeded in this probe.
-    #[deprecated(note = "RENAME quorum_read")]
-    pub voters: Option<QuorumRead>,
+    #[serde(rename = "voters")]
+    pub quorum_read: Option<QuorumRead>,
     /// Why `quorum_read` is missing although members report a leader, and what to fix.
     #[serde(rename = "unread", default)]
     pub read_error: Option<String>,
     /// Whether etcd rejected the read. This points to quorate's configuration, not to a fault of the members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME was_read_rejected")]
-    pub refused: bool,
+    #[serde(rename = "refused")]
+    pub was_read_rejected: bool,
     /// If the members have split into several clusters with a leader each, the linearizable read of each cluster. The
     /// probe then leaves `quorum_read` empty, and `select_cluster` fills it from this list.
     #[serde(rename = "rivals", default)]
@@ -407,7 +407,7 @@ impl EtcdEvidence {
     pub fn select_cluster(mut self, cluster: Option<EtcdId>) -> Self {
         let index = self.split_reads.iter().position(|read| Some(read.cluster_id) == cluster);
         if let Some(index) = index {
-            self.voters = Some(self.split_reads.remove(index));
+            self.quorum_read = Some(self.split_reads.remove(index));
         }
         self
     }
@@ -429,19 +429,19 @@ pub struct LastKnownState {
     /// The epoch that all fields belong to.
     pub epoch: Epoch,
     /// The result of the last trusted linearizable read. It proves that the cluster once had a quorum.
-    #[deprecated(note = "RENAME quorum_read")]
-    pub voters: QuorumRead,
+    #[serde(rename = "voters")]
+    pub quorum_read: QuorumRead,
     /// When that result was recorded.
     pub at: Time,
     /// The start time and revision of this epoch's linearizable reads, oldest first. Older reads are thinned out.
     pub reads: Vec<(Time, i64)>,
     /// The highest revision that any voter has reported in this epoch.
-    #[deprecated(note = "RENAME highest_revision")]
-    pub highest: i64,
+    #[serde(rename = "highest")]
+    pub highest_revision: i64,
     /// The revisions that learners have reported since the last linearizable read.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
-    #[deprecated(note = "RENAME learner_revisions")]
-    pub learners: SmallMap<MemberName, i64>,
+    #[serde(rename = "learners")]
+    pub learner_revisions: SmallMap<MemberName, i64>,
     /// The highest write rate observed.
     #[serde(rename = "busiest")]
     pub peak_rate: PeakWriteRate,
@@ -451,8 +451,8 @@ pub struct LastKnownState {
     pub write_cutoff: Option<WriteCutoff>,
     /// The identity of each member's WAL directory (`DataDirReading::wal_identity`) when the member was last seen
     /// healthy.
-    #[deprecated(note = "RENAME wal_identities")]
-    pub marks: SmallMap<MemberName, String>,
+    #[serde(rename = "marks")]
+    pub wal_identities: SmallMap<MemberName, String>,
     /// Each member's etcd version when it was last seen healthy, which is the version that wrote its data. Empty if an
     /// earlier version of quorate stored this state.
     #[serde(default)]
@@ -466,15 +466,15 @@ pub struct LastKnownState {
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Where each member had `--force-new-cluster` set when it was last seen healthy.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
-    #[deprecated(note = "RENAME force_flag_sources")]
-    pub forces: SmallMap<MemberName, Option<String>>,
+    #[serde(rename = "forces")]
+    pub force_flag_sources: SmallMap<MemberName, Option<String>>,
     /// The volumes that last held the data of members that were since removed or added again.
     #[serde(rename = "former", default, skip_serializing_if = "SmallMap::is_empty")]
     pub former_volumes: SmallMap<MemberName, Vec<Volume>>,
     /// The previous cluster ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME previous_cluster_id")]
-    pub replaced: Option<EtcdId>,
+    #[serde(rename = "replaced")]
+    pub previous_cluster_id: Option<EtcdId>,
     /// True if a run of this server built this cluster to replace the previous one. False if the cluster appeared at
     /// the same addresses in some other way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -491,8 +491,8 @@ pub struct LastKnownState {
     /// The voters that were not known to follow the leader at the last linearizable read. They may not have reached
     /// that read's revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[deprecated(note = "RENAME non_following_voters")]
-    pub absent: Vec<EtcdId>,
+    #[serde(rename = "absent")]
+    pub non_following_voters: Vec<EtcdId>,
     /// The voters whose disks were reverted to an older state. They were a majority, and were seen below the revision
     /// of the last linearizable read although their data directories had not been recreated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -508,8 +508,8 @@ pub struct LastKnownState {
     pub config_hashes: Arc<ProbeConfigHashes>,
     /// Clock changes that make the stored times unreliable.
     #[serde(default)]
-    #[deprecated(note = "RENAME observation_gaps")]
-    pub timing: ObservationGaps,
+    #[serde(rename = "timing")]
+    pub observation_gaps: ObservationGaps,
 }
 
 /// A hash of each member's probe configuration, such as its host, directories and metrics URL. A changed hash means
@@ -541,7 +541,7 @@ impl LastKnownState {
                 attestation.applies_to(Some(listed.id), Some(self.epoch))
             })
         };
-        self.voters.voters().next().is_some() && self.voters.voters().all(is_attested)
+        self.quorum_read.voters().next().is_some() && self.quorum_read.voters().all(is_attested)
     }
 }
 
@@ -549,11 +549,9 @@ impl LastKnownState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetainedReadings {
     /// The voters that are not known to follow the leader.
-    #[deprecated(note = "RENAME non_following_voters")]
-    pub absent: Vec<EtcdId>,
+    pub non_following_voters: Vec<EtcdId>,
     /// Each serving voter's WAL identity.
-    #[deprecated(note = "RENAME wal_identities")]
-    pub marks: SmallMap<MemberName, String>,
+    pub wal_identities: SmallMap<MemberName, String>,
     /// Each serving voter's etcd version.
     pub versions: SmallMap<MemberName, String>,
     /// For each serving voter, which sources (host, metrics, Prometheus) saw it.
@@ -561,8 +559,7 @@ pub struct RetainedReadings {
     /// Each serving voter's connected clients.
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Where each serving voter has `--force-new-cluster` set.
-    #[deprecated(note = "RENAME force_flag_sources")]
-    pub forces: SmallMap<MemberName, Option<String>>,
+    pub force_flag_sources: SmallMap<MemberName, Option<String>>,
 }
 
 /// An operator's statement that a member is permanently lost.

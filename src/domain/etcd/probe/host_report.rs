@@ -15,12 +15,12 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReport {
     /// Whether its process is running. `None` if unknown.
-    #[deprecated(note = "RENAME is_running")]
-    pub runs: Option<bool>,
+    #[serde(rename = "runs")]
+    pub is_running: Option<bool>,
     /// Whether its directory was seen to hold no data.
     #[serde(default)]
-    #[deprecated(note = "RENAME has_no_data")]
-    pub is_blank: bool,
+    #[serde(rename = "is_blank")]
+    pub has_no_data: bool,
     /// Why its process hangs, if it does.
     #[serde(rename = "hangs")]
     pub hang_cause: Option<String>,
@@ -29,8 +29,8 @@ pub struct HostReport {
     /// Its peer certificate. `owner` is the file path.
     pub certificate: Option<CertificateValidity>,
     /// The CA certificate that it trusts for peers, if it trusts exactly one.
-    #[deprecated(note = "RENAME peer_ca")]
-    pub authority: Option<CertificateValidity>,
+    #[serde(rename = "authority")]
+    pub peer_ca: Option<CertificateValidity>,
     /// The peer URLs that it uses for the other members, if it reports them.
     pub peers: BTreeMap<MemberName, String>,
     /// The result of connecting to each other member.

@@ -41,7 +41,7 @@ pub(crate) fn is_only_monitoring_silent(evidence: &EtcdEvidence, cluster: &Clust
 /// Whether a quorum has answered, or every member has answered either itself or through its host.
 pub(crate) fn has_etcd_answered(evidence: &EtcdEvidence) -> bool {
     let mut members = evidence.members.values();
-    evidence.voters.is_some()
+    evidence.quorum_read.is_some()
         || (!evidence.members.is_empty()
             && members.all(|readings| readings.client.has_answered() || readings.process.value().is_some()))
 }

@@ -27,8 +27,7 @@ pub struct Observation {
     /// The readings, with untrusted ones changed to unknown.
     pub evidence: EtcdEvidence,
     /// The readings of serving voters that are to be stored.
-    #[deprecated(note = "RENAME retained_readings")]
-    pub remembered: RetainedReadings,
+    pub retained_readings: RetainedReadings,
     /// The verdict and the members' states.
     pub judgement: Judgement,
     /// The best survivor among members whose revision is known, where quorum is lost.
@@ -53,8 +52,7 @@ pub struct VerdictContext<'a> {
     pub doubts: &'a [HistoryDoubt],
     /// The ID of a cluster that quorate itself created, which is trusted at any revision. It comes from the run in
     /// progress, or else from the last rebuild if no probe has read that cluster yet.
-    #[deprecated(note = "RENAME rebuilt_cluster_id")]
-    pub built: Option<EtcdId>,
+    pub rebuilt_cluster_id: Option<EtcdId>,
 }
 
 impl Observation {
@@ -79,8 +77,8 @@ impl Observation {
         context: VerdictContext<'_>,
         now: Time,
     ) -> Self {
-        let VerdictContext { last_known, attested, built, .. } = context;
-        let expected_cluster_id = built.or_else(|| last_known.map(|stored| stored.voters.cluster_id));
+        let VerdictContext { last_known, attested, rebuilt_cluster_id: built, .. } = context;
+        let expected_cluster_id = built.or_else(|| last_known.map(|stored| stored.quorum_read.cluster_id));
         let evidence = evidence.select_cluster(expected_cluster_id);
         let trusted =
             source_trust::discard_untrusted_readings(evidence.clone(), last_known, attested);
@@ -92,14 +90,14 @@ impl Observation {
         let mut remembered = judgement.readings_to_retain(&evidence, quiesced);
         // Store the identity of a changed WAL directory only if the member is in sync with the leader. Otherwise later
         // probes would take a recreated directory for the member's old data.
-        remembered.marks.retain(|name, wal_identity| {
-            last_known.and_then(|stored| stored.marks.get(name)).is_none_or(|known| known == wal_identity)
+        remembered.wal_identities.retain(|name, wal_identity| {
+            last_known.and_then(|stored| stored.wal_identities.get(name)).is_none_or(|known| known == wal_identity)
                 || verdict::is_in_sync_with_leader(&evidence, name, judgement.leader.as_ref())
         });
         let quarantined = last_known.map_or_default(|stored| members_with_quarantined_wal(&evidence, stored));
         let (survivor, loss) = (None, None);
         let mut observation =
-            Self { evidence: trusted, remembered, judgement, survivor, loss, quarantined };
+            Self { evidence: trusted, retained_readings: remembered, judgement, survivor, loss, quarantined };
         observation.update_survivor_and_loss(context);
         observation
     }
@@ -127,9 +125,9 @@ fn members_with_quarantined_wal(
     stored: &LastKnownState,
 ) -> Vec<(MemberName, RunId)> {
     let found = evidence.members.iter().filter_map(|(name, readings)| {
-        let (id, wal_identity) = (stored.voters.members.get(name)?.id, stored.marks.get(name)?);
+        let (id, wal_identity) = (stored.quorum_read.members.get(name)?.id, stored.wal_identities.get(name)?);
         let mut wals = readings.data.value()?.quarantined_wals.iter();
-        let wal = wals.find(|wal| wal.mark == *wal_identity && wal.owner.is_none_or(|it| it == id))?;
+        let wal = wals.find(|wal| wal.wal_identity == *wal_identity && wal.owner.is_none_or(|it| it == id))?;
         Some((name.clone(), wal.run))
     });
     found.collect()
@@ -164,7 +162,7 @@ mod tests {
             let mut data = readings.0.data.value().unwrap().clone();
             data.owner = Some(EtcdId(99));
             data.quarantined_wals =
-                vec![QuarantinedWal { run, owner: Some(owner), mark: mark.into() }];
+                vec![QuarantinedWal { run, owner: Some(owner), wal_identity: mark.into() }];
             readings.0.data = Reading::known(data, NOW, 1);
             let case =
                 empty_case().with_member("m1", running_member(100)).with_member("m2", readings);
@@ -174,14 +172,14 @@ mod tests {
                 writes: WriteHints::default(),
                 attested,
                 doubts: &[],
-                built: None,
+                rebuilt_cluster_id: None,
             };
             let probe =
                 Observation::from_evidence(case.evidence.clone(), &case.quiesced, known, NOW);
             assert!(probe.evidence.members["m2"].data.is_other_members_data());
             probe.quarantined
         };
-        let (mark, id) = (&row.marks["m2"], row.voters.members["m2"].id);
+        let (mark, id) = (&row.wal_identities["m2"], row.quorum_read.members["m2"].id);
         assert_eq!(found(mark, id), [("m2".into(), run)]);
         assert_eq!(found("of a copy", id), []);
         assert_eq!(found(mark, EtcdId(98)), []);

@@ -16,18 +16,18 @@ impl LastKnownState {
     /// until it has the log.
     #[must_use]
     pub fn with_promoted_learners(mut self, evidence: &EtcdEvidence, promoted: &[EtcdId]) -> Self {
-        let peer_readings = self.voters.voters().filter_map(|(name, listed)| {
+        let peer_readings = self.quorum_read.voters().filter_map(|(name, listed)| {
             let readings = evidence.members.get(name)?;
             readings.client.value().filter(|status| status.member_id == listed.id)?;
             readings.peer.value()
         });
         let voters = peer_readings.flat_map(|reading| &reading.members).filter(|listed| !listed.learner);
         let voters: Vec<_> = voters.map(|listed| listed.id).chain(promoted.iter().copied()).collect();
-        let learners = self.voters.members.iter().filter(|(_, listed)| listed.learner);
+        let learners = self.quorum_read.members.iter().filter(|(_, listed)| listed.learner);
         let new_voters =
             learners.filter(|(_, listed)| voters.contains(&listed.id)).map(|(name, _)| name.clone());
         for name in new_voters.collect::<Vec<_>>() {
-            if let Some(listed) = Arc::make_mut(&mut self.voters.members).get_mut(&name) {
+            if let Some(listed) = Arc::make_mut(&mut self.quorum_read.members).get_mut(&name) {
                 listed.learner = false;
                 // A member without a name is treated as never started. etcd promotes only started members, so give this
                 // one its name.

@@ -46,8 +46,8 @@ impl LastKnownState {
     /// is then lower, which would look like a cluster that has lost data. A read that began afterwards is left
     /// unchanged.
     pub(crate) fn update_overtaken_read(&self, read: &mut QuorumRead) {
-        if read.began < self.at && read.cluster_id == self.voters.cluster_id {
-            read.revision = read.revision.max(self.voters.revision);
+        if read.began < self.at && read.cluster_id == self.quorum_read.cluster_id {
+            read.revision = read.revision.max(self.quorum_read.revision);
         }
     }
 
@@ -71,25 +71,25 @@ impl LastKnownState {
         let peak_rate = previous.as_ref().map_or_default(|state| state.peak_rate);
         let former_volumes = previous.as_ref().map_or_default(|state| state.former_member_volumes(&read));
         let replaced = previous.as_ref().and_then(|state| {
-            Some(state.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(state.replaced)
+            Some(state.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(state.previous_cluster_id)
         });
         let (revision, began) = (read.revision, read.began);
         let mut state = Self {
             epoch,
-            voters: read,
+            quorum_read: read,
             at: now,
             reads: Vec::new(),
-            highest: revision,
-            learners: SmallMap::default(),
+            highest_revision: revision,
+            learner_revisions: SmallMap::default(),
             peak_rate,
             write_cutoff: None,
-            marks: retained.marks,
+            wal_identities: retained.wal_identities,
             versions: retained.versions,
             source_trust: SmallMap::default(),
             clients: retained.clients,
-            forces: retained.forces,
+            force_flag_sources: retained.force_flag_sources,
             former_volumes,
-            replaced,
+            previous_cluster_id: replaced,
             is_rebuilt: previous
                 .as_ref()
                 .is_some_and(|state| state.is_rebuilt && state.epoch.cluster_id == epoch.cluster_id),
@@ -98,12 +98,12 @@ impl LastKnownState {
             other_history: None,
             checkpoint: None,
             rolled_back: Vec::new(),
-            absent: retained.absent,
+            non_following_voters: retained.non_following_voters,
             config_hashes: Arc::default(),
-            timing: ObservationGaps::default(),
+            observation_gaps: ObservationGaps::default(),
         };
         if let Some(before) = previous.filter(|_| !recovered) {
-            if now < before.at || !is_same_history(&state.voters, Some(&before)) {
+            if now < before.at || !is_same_history(&state.quorum_read, Some(&before)) {
                 return before;
             }
             if before.epoch == epoch {
@@ -115,11 +115,11 @@ impl LastKnownState {
                 .get_or_insert_with(name, MemberSourceTrust::default)
                 .merge_later(trust);
         }
-        state.source_trust.retain(|name, _| state.voters.members.contains_key(name));
-        state.marks.retain(|name, _| state.voters.members.contains_key(name));
-        state.versions.retain(|name, _| state.voters.members.contains_key(name));
-        state.clients.retain(|name, _| state.voters.members.contains_key(name));
-        state.forces.retain(|name, _| state.voters.members.contains_key(name));
+        state.source_trust.retain(|name, _| state.quorum_read.members.contains_key(name));
+        state.wal_identities.retain(|name, _| state.quorum_read.members.contains_key(name));
+        state.versions.retain(|name, _| state.quorum_read.members.contains_key(name));
+        state.clients.retain(|name, _| state.quorum_read.members.contains_key(name));
+        state.force_flag_sources.retain(|name, _| state.quorum_read.members.contains_key(name));
         state.former_volumes.retain(|name, _| {
             !state.source_trust.get(name).is_some_and(MemberSourceTrust::is_data_source_trusted)
         });
@@ -131,7 +131,7 @@ impl LastKnownState {
     #[must_use]
     pub(crate) fn with_checkpoint(mut self, hashes: Option<&HistoryHashes>) -> Self {
         let latest = hashes.map(|it| Box::new(it.latest.clone()));
-        let is_current = |revision| revision == self.voters.revision;
+        let is_current = |revision| revision == self.quorum_read.revision;
         self.checkpoint = latest.filter(|it| is_current(it.hash.revision)).or(self.checkpoint);
         if let Some(checkpoint) = self.checkpoint.as_mut().filter(|it| is_current(it.hash.revision))
         {
@@ -142,7 +142,7 @@ impl LastKnownState {
 
     /// The ID of the previous cluster, if a run of this server replaced it.
     pub fn rebuilt_from(&self) -> Option<EtcdId> {
-        self.replaced.filter(|_| self.is_rebuilt)
+        self.previous_cluster_id.filter(|_| self.is_rebuilt)
     }
 
     /// The former members whose data is no longer needed: those in `given_up`, plus those that the `later` read no
@@ -153,7 +153,7 @@ impl LastKnownState {
         later: &QuorumRead,
         is_loss_intended: impl Fn(&MemberName, EtcdId) -> bool,
     ) -> Vec<(EtcdId, EtcdId)> {
-        let (earlier, cluster_id) = (&self.voters, self.voters.cluster_id);
+        let (earlier, cluster_id) = (&self.quorum_read, self.quorum_read.cluster_id);
         let has_left = |member: &ListedMember| {
             later.cluster_id != cluster_id || later.members.values().all(|listed| listed.id != member.id)
         };
@@ -172,58 +172,58 @@ impl LastKnownState {
     pub fn differs_beyond_progress(&self, earlier: &Self) -> bool {
         let Self {
             epoch,
-            voters,
+            quorum_read: voters,
             at: _,
             reads: _,
-            highest: _,
-            learners: _,
+            highest_revision: _,
+            learner_revisions: _,
             peak_rate: _,
             write_cutoff,
-            marks,
+            wal_identities: marks,
             versions,
             source_trust,
             clients: _,
-            forces,
+            force_flag_sources: forces,
             former_volumes: _,
-            replaced: _,
+            previous_cluster_id: _,
             is_rebuilt: _,
             given_up: _,
             other_history,
             checkpoint,
             rolled_back,
-            absent,
+            non_following_voters: absent,
             peer_url_mismatches,
             config_hashes: _,
-            timing,
+            observation_gaps: timing,
         } = self;
         // The write cutoff is the time since which no majority could write. Until it is final, it advances with each
         // probe, so ignore its time.
         let final_cutoff_time =
             |write_cutoff: &Option<WriteCutoff>| write_cutoff.as_ref().map(|cutoff| cutoff.is_final.then_some(cutoff.at));
         *epoch != earlier.epoch
-            || *timing != earlier.timing
-            || *absent != earlier.absent
+            || *timing != earlier.observation_gaps
+            || *absent != earlier.non_following_voters
             || *peer_url_mismatches != earlier.peer_url_mismatches
             || *rolled_back != earlier.rolled_back
             || *other_history != earlier.other_history
             || checkpoint.as_ref().map(|it| it.hash)
                 != earlier.checkpoint.as_ref().map(|it| it.hash)
-            || voters.members != earlier.voters.members
+            || voters.members != earlier.quorum_read.members
             || final_cutoff_time(write_cutoff) != final_cutoff_time(&earlier.write_cutoff)
-            || *marks != earlier.marks
+            || *marks != earlier.wal_identities
             || *versions != earlier.versions
             || *source_trust != earlier.source_trust
-            || *forces != earlier.forces
+            || *forces != earlier.force_flag_sources
     }
 
     /// Whether a member's revision was seen to go backwards on the same directory.
     pub fn has_revision_regressed(&self, member: &MemberName) -> bool {
-        self.voters.members.get(member).is_some_and(|listed| self.rolled_back.contains(&listed.id))
+        self.quorum_read.members.get(member).is_some_and(|listed| self.rolled_back.contains(&listed.id))
     }
 
     /// Whether a member's ID was seen among the voters of a cluster with a different history.
     pub fn was_in_foreign_cluster(&self, member: &MemberName) -> bool {
-        let both = self.other_history.as_ref().zip(self.voters.members.get(member));
+        let both = self.other_history.as_ref().zip(self.quorum_read.members.get(member));
         both.is_some_and(|(other, listed)| other.voters.contains(&listed.id))
     }
 
@@ -234,7 +234,7 @@ impl LastKnownState {
         let mut volumes = self.former_volumes.clone();
         for (name, trust) in &self.source_trust {
             if let Some(SourceTrust::Earned { reading, .. }) = &trust.data
-                && id(&self.voters, name) != id(later, name)
+                && id(&self.quorum_read, name) != id(later, name)
             {
                 volumes.insert(name.clone(), reading.clone());
             }
@@ -246,7 +246,7 @@ impl LastKnownState {
     pub fn peer_url_mismatches(&self, inventory: &[Member]) -> Vec<(EtcdId, String)> {
         let mismatch = |entry: &Member| {
             let listed = self
-                .voters
+                .quorum_read
                 .members
                 .get(&entry.name)
                 .filter(|it| !has_same_peer_address(it, entry))?;
@@ -266,7 +266,7 @@ impl LastKnownState {
                     .any(|(id, peer)| *id == listed.id && *peer == entry.peer)
         };
         self.source_trust.get(&entry.name).is_none()
-            && self.voters.members.get(&entry.name).is_some_and(|listed| !is_address_unchanged(listed))
+            && self.quorum_read.members.get(&entry.name).is_some_and(|listed| !is_address_unchanged(listed))
     }
 
     /// Renames the stored members to match the inventory, by peer URL.
@@ -290,36 +290,36 @@ impl LastKnownState {
                 .filter(|_| !is_config_unchanged);
             (old.clone(), found.map_or(old, |entry| &entry.name).clone())
         };
-        let new: BTreeMap<MemberName, MemberName> = self.voters.members.iter().map(old_and_new_name).collect();
+        let new: BTreeMap<MemberName, MemberName> = self.quorum_read.members.iter().map(old_and_new_name).collect();
         let distinct: BTreeSet<&MemberName> = new.values().collect();
         if distinct.len() < new.len() || new.iter().all(|(old, new)| old == new) {
             return; // Nothing to rename, or two members would get the same name.
         }
         let Self {
             epoch: _,
-            voters,
+            quorum_read: voters,
             at: _,
             reads: _,
-            highest: _,
-            learners,
+            highest_revision: _,
+            learner_revisions: learners,
             peak_rate: _,
             write_cutoff,
-            marks,
+            wal_identities: marks,
             versions,
             source_trust,
             clients,
-            forces,
+            force_flag_sources: forces,
             former_volumes,
-            replaced: _,
+            previous_cluster_id: _,
             is_rebuilt: _,
             given_up: _,
             other_history: _,
             checkpoint: _,
             rolled_back: _,
-            absent: _,
+            non_following_voters: _,
             peer_url_mismatches: _,
             config_hashes,
-            timing: _,
+            observation_gaps: _,
         } = self;
         rename_keys(Arc::make_mut(&mut voters.members), &new);
         rename_keys(learners, &new);
@@ -331,7 +331,7 @@ impl LastKnownState {
         rename_keys(former_volumes, &new);
         rename_keys(Arc::make_mut(config_hashes), &new);
         let mut other_names = vec![&mut voters.from];
-        if let Some(WriteCutoff { closed, elections, .. }) = write_cutoff {
+        if let Some(WriteCutoff { non_writing_voters: closed, leader_changes: elections, .. }) = write_cutoff {
             rename_keys(elections, &new);
             other_names.extend(closed);
         }
@@ -344,7 +344,7 @@ impl LastKnownState {
 
     /// Carries over what the previous state of this epoch has and the new read lacks.
     fn carry_over_from(&mut self, before: Self) {
-        let (old_read, new_read) = (&before.voters, &self.voters);
+        let (old_read, new_read) = (&before.quorum_read, &self.quorum_read);
         let same_id = |name: &MemberName| {
             let id = |read: &QuorumRead| read.members.get(name).map(|listed| listed.id);
             id(old_read).is_some() && id(old_read) == id(new_read)
@@ -352,27 +352,27 @@ impl LastKnownState {
         // `other_history` records a cluster that was seen with a different history. If it had this cluster's own IDs,
         // only the WAL directories tell the two apart. So forget it only once a trusted probe has identified those of
         // most voters.
-        let are_most_wals_known = self.marks.len() > new_read.voters().count() / 2;
+        let are_most_wals_known = self.wal_identities.len() > new_read.voters().count() / 2;
         let other_history = before
             .other_history
             .clone()
             .filter(|other_history| !are_most_wals_known || **other_history != old_read.cluster_identity());
-        fill_missing_entries(&mut self.marks, &before.marks, same_id);
+        fill_missing_entries(&mut self.wal_identities, &before.wal_identities, same_id);
         fill_missing_entries(&mut self.versions, &before.versions, same_id);
         fill_missing_entries(&mut self.clients, &before.clients, same_id);
-        fill_missing_entries(&mut self.forces, &before.forces, same_id);
+        fill_missing_entries(&mut self.force_flag_sources, &before.force_flag_sources, same_id);
         let source_trust = before.source_trust.iter().filter(|(name, _)| same_id(name));
         self.source_trust =
             source_trust.map(|(name, trust)| (name.clone(), trust.clone())).collect();
         let written = new_read.revision.saturating_sub(old_read.revision);
         // From the start of the previous read to the end of this one.
         let span = self.at.since(old_read.began);
-        if span <= RATE_SAMPLE_GAP_MAX && before.timing.is_measured_since(old_read.began) {
+        if span <= RATE_SAMPLE_GAP_MAX && before.observation_gaps.is_measured_since(old_read.began) {
             self.peak_rate = self.peak_rate.with_sample(u64::try_from(written).unwrap_or(0), span);
         }
-        self.highest = self.highest.max(before.highest);
+        self.highest_revision = self.highest_revision.max(before.highest_revision);
         self.checkpoint = before.checkpoint;
-        (self.reads, self.other_history, self.timing) = (before.reads, other_history, before.timing);
+        (self.reads, self.other_history, self.observation_gaps) = (before.reads, other_history, before.observation_gaps);
     }
 
     /// Appends a linearizable read to the history and thins out older ones. Of several reads with the same revision

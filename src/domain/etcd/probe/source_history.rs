@@ -19,8 +19,8 @@ pub struct QuarantinedWal {
     /// The member ID recorded in the WAL, if readable.
     pub owner: Option<EtcdId>,
     /// The WAL directory's inode and birth time, as in `DataDirReading::wal_identity`. A move does not change them.
-    #[deprecated(note = "RENAME wal_identity")]
-    pub mark: String,
+    #[serde(rename = "mark")]
+    pub wal_identity: String,
 }
 
 /// The identity of a file system.

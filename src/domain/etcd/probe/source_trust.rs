@@ -155,8 +155,8 @@ pub fn discard_untrusted_readings(
 ) -> EtcdEvidence {
     let unconfirmed =
         last_known.and_then(|stored| unconfirmed_volumes_reason(&evidence, stored, attestations));
-    let stored_list = last_known.map(|stored| &stored.voters.members);
-    let current_list = evidence.voters.as_ref().map(|read| &read.members);
+    let stored_list = last_known.map(|stored| &stored.quorum_read.members);
+    let current_list = evidence.quorum_read.as_ref().map(|read| &read.members);
     let listed = |name: &MemberName| [current_list, stored_list].map(|list| list.and_then(|list| list.get(name)));
     let foreign_processes = members_with_foreign_process(&evidence.members, |name| {
         listed(name).into_iter().flatten().next()
@@ -218,7 +218,7 @@ pub fn discard_untrusted_readings(
         apply_data_trust(&mut readings.data, trust.data.as_ref(), &host);
     }
     if let Some(report) = unconfirmed {
-        (evidence.voters, evidence.read_error) = (None, Some(report));
+        (evidence.quorum_read, evidence.read_error) = (None, Some(report));
     }
     evidence
 }
@@ -232,7 +232,7 @@ fn unconfirmed_volumes_reason(
     stored: &LastKnownState,
     attestations: &BTreeMap<MemberName, Attestation>,
 ) -> Option<String> {
-    let read = evidence.voters.as_ref()?;
+    let read = evidence.quorum_read.as_ref()?;
     let is_pod = |name: &MemberName| {
         let data = stored.source_trust.get(name).and_then(|trust| trust.data.as_ref());
         matches!(data, Some(SourceTrust::Earned { reading, .. }) if reading.iter().any(Volume::is_claim))
@@ -240,9 +240,9 @@ fn unconfirmed_volumes_reason(
     let is_unread =
         |name: &MemberName| evidence.members.get(name).is_some_and(|it| it.data.value().is_none());
     let unconfirmed = read.voters().filter(|(name, now)| {
-        stored.voters.members.get(*name).is_some_and(|then| then.id == now.id)
+        stored.quorum_read.members.get(*name).is_some_and(|then| then.id == now.id)
             && is_pod(name)
-            && stored.marks.contains_key(*name)
+            && stored.wal_identities.contains_key(*name)
             && (is_unread(name) || stored.has_same_wal(evidence, name) == Some(false))
             && !attestations
                 .get(*name)
@@ -251,7 +251,7 @@ fn unconfirmed_volumes_reason(
     let unconfirmed: Vec<&MemberName> = unconfirmed.map(|(name, _)| name).collect();
     // A read that is known to be of another history is left to the verdict, which gives a clearer reason.
     let is_undecided = unconfirmed.len()
-        > read.voters().count().max(stored.voters.voters().count()) / 2
+        > read.voters().count().max(stored.quorum_read.voters().count()) / 2
         && !matches!(Lineage::classify(evidence, stored, &[]), Lineage::Broken(_));
     is_undecided.then(|| {
         format!(
@@ -327,7 +327,7 @@ fn mark_replacement_volume_empty(
     else {
         return;
     };
-    if data.unopened
+    if data.is_only_volume_checked
         && data.state == DataState::Present
         && data.permanence_if_missing(reading) == Ok(Permanence::DiskGone)
     {
@@ -444,7 +444,7 @@ impl DataDirReading {
         let in_place = self.volumes.iter().find(|current| current.mount == volume.mount);
         let has_persistent_id =
             in_place.is_some_and(|current| matches!(current.file_system, FileSystemId::Lasting(_)));
-        has_persistent_id && self.attached.as_ref().is_some_and(|attached| !attached.contains(old))
+        has_persistent_id && self.attached_file_systems.as_ref().is_some_and(|attached| !attached.contains(old))
     }
 }
 
@@ -468,7 +468,7 @@ impl LastKnownState {
         listed: Option<&ListedMember>,
     ) -> bool {
         let trust = self.source_trust.get(name).and_then(|trust| trust.process.as_ref());
-        let id = self.voters.members.get(name).map(|listed| listed.id);
+        let id = self.quorum_read.members.get(name).map(|listed| listed.id);
         id == listed.map(|listed| listed.id) && matches!(trust, Some(SourceTrust::Earned { .. }))
     }
 

@@ -56,7 +56,7 @@ impl LastKnownState {
     pub fn update_without_quorum(mut self, probe: ProbeWithoutQuorum<'_>) -> Self {
         // Ignore a read that began before the stored one finished. Its revision can be lower even if it comes from the
         // same history.
-        let untrusted_read = probe.evidence.voters.as_ref().filter(|read| read.began > self.at);
+        let untrusted_read = probe.evidence.quorum_read.as_ref().filter(|read| read.began > self.at);
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
         let is_lineage_unknown =
@@ -64,21 +64,21 @@ impl LastKnownState {
         if let Some(untrusted_read) = untrusted_read.filter(|_| !is_lineage_unknown()) {
             self.other_history = Some(untrusted_read.cluster_identity().into());
         }
-        if untrusted_read.is_some_and(|read| read.revision < self.voters.revision) {
+        if untrusted_read.is_some_and(|read| read.revision < self.quorum_read.revision) {
             self.detect_disk_rollback(probe.evidence);
         }
-        let reported = self.voters.voters().filter_map(|(name, listed)| {
+        let reported = self.quorum_read.voters().filter_map(|(name, listed)| {
             let readings = probe.evidence.members.get(name)?;
             self.reported_revision(listed.id, readings)
         });
-        self.highest = reported.fold(self.highest, i64::max);
-        let learners = self.voters.members.iter().filter(|(_, listed)| listed.learner);
+        self.highest_revision = reported.fold(self.highest_revision, i64::max);
+        let learners = self.quorum_read.members.iter().filter(|(_, listed)| listed.learner);
         let reported = learners.filter_map(|(name, listed)| {
             let readings = probe.evidence.members.get(name)?;
             Some((name.clone(), self.reported_revision(listed.id, readings)?))
         });
         let reported: Vec<_> = reported.collect();
-        self.learners.extend(reported);
+        self.learner_revisions.extend(reported);
         let old_cutoff = self.write_cutoff.take();
         let new_cutoff = self.write_cutoff_from_probe(probe).map(|new_cutoff| match &old_cutoff {
             Some(old_cutoff) => new_cutoff.advance_if_election_observed(old_cutoff, probe.evidence.at),
@@ -91,10 +91,10 @@ impl LastKnownState {
         self.write_cutoff = match (old_cutoff, new_cutoff) {
             (Some(old_cutoff), None) => Some(old_cutoff).filter(|old_cutoff| stays_final(old_cutoff, None)),
             (Some(old_cutoff), Some(new_cutoff))
-                if stays_final(&old_cutoff, Some(&new_cutoff)) && self.highest <= old_cutoff.revision =>
+                if stays_final(&old_cutoff, Some(&new_cutoff)) && self.highest_revision <= old_cutoff.revision =>
             {
                 let earliest = old_cutoff.at.min(new_cutoff.at);
-                let at = new_cutoff.elected.map_or(earliest, |election_time| earliest.max(election_time));
+                let at = new_cutoff.last_election_seen_at.map_or(earliest, |election_time| earliest.max(election_time));
                 Some(WriteCutoff { at, is_final: true, revision: old_cutoff.revision, ..new_cutoff })
             }
             (_, new_cutoff) => new_cutoff,
@@ -106,17 +106,17 @@ impl LastKnownState {
     /// revision although its data directories are unchanged. Later probes could not detect this, because a disk
     /// snapshot preserves the directories' identity and clients soon write past the old revision.
     fn detect_disk_rollback(&mut self, evidence: &EtcdEvidence) {
-        let behind = self.voters.voters().filter_map(|(name, listed)| {
+        let behind = self.quorum_read.voters().filter_map(|(name, listed)| {
             let readings = evidence.members.get(name)?;
             // An unread directory counts as unchanged, since a host that has just booted may not answer yet.
-            let known_wal = self.marks.get(name)?;
+            let known_wal = self.wal_identities.get(name)?;
             let has_same_wal =
-                readings.data.value().is_none_or(|data| data.mark.as_ref() == Some(known_wal));
+                readings.data.value().is_none_or(|data| data.wal_identity.as_ref() == Some(known_wal));
             let revision = self.reported_revision(listed.id, readings)?;
-            (has_same_wal && revision < self.voters.revision).then_some(listed.id)
+            (has_same_wal && revision < self.quorum_read.revision).then_some(listed.id)
         });
         let mut behind: Vec<_> = behind.collect();
-        if behind.len() > self.voters.voters().count() / 2 {
+        if behind.len() > self.quorum_read.voters().count() / 2 {
             behind.retain(|id| !self.rolled_back.contains(id));
             self.rolled_back.extend(behind);
         }
@@ -127,7 +127,7 @@ impl LastKnownState {
         if probe.judgement.isolation.is_some() {
             return None;
         }
-        let voters = self.voters.voters();
+        let voters = self.quorum_read.voters();
         let mut cutoffs: Vec<(MemberName, VoterCutoff)> = voters
             .filter_map(|(name, listed)| {
                 Some((name.clone(), self.voter_cutoff(probe, name, listed.id)?))
@@ -140,26 +140,26 @@ impl LastKnownState {
         let at = cutoffs.get(needed.checked_sub(1)?).map(|(_, cutoff)| cutoff.at)?;
         // The cluster still had a quorum at the last successful read, so an earlier time can only come from a mistaken
         // attestation. Use this probe's time instead.
-        let at = if at < self.voters.began { probe.evidence.at } else { at };
+        let at = if at < self.quorum_read.began { probe.evidence.at } else { at };
         Some(WriteCutoff {
             at,
-            closed: cutoffs.into_iter().map(|(name, _)| name).collect(),
+            non_writing_voters: cutoffs.into_iter().map(|(name, _)| name).collect(),
             is_final: lost >= needed,
-            revision: self.highest,
-            elections: self.leader_change_counts(probe),
-            elected: None,
+            revision: self.highest_revision,
+            leader_changes: self.leader_change_counts(probe),
+            last_election_seen_at: None,
         })
     }
 
     /// How many voters must be unable to write so that the rest are not a majority.
     fn voters_to_block_quorum(&self) -> usize {
-        self.voters.voters().count().div_ceil(2)
+        self.quorum_read.voters().count().div_ceil(2)
     }
 
     /// Whether a majority of the voters runs again, on any data, or has the data to do so.
     fn majority_may_write(&self, probe: ProbeWithoutQuorum<'_>) -> bool {
         let state = |name| probe.judgement.members.get(name);
-        let voters = self.voters.voters();
+        let voters = self.quorum_read.voters();
         let is_running = |name| probe.evidence.members.get(name).is_some_and(could_accept_writes);
         let has_data = |member: &MemberState| {
             member.data == Some(DataState::Present) && member.permanence.is_none()
@@ -168,7 +168,7 @@ impl LastKnownState {
             state(*name).is_some_and(|member| member.alive == Some(true) || has_data(member))
                 || is_running(*name)
         });
-        possible_writers.count() > self.voters.voters().count() - self.voters_to_block_quorum()
+        possible_writers.count() > self.quorum_read.voters().count() - self.voters_to_block_quorum()
     }
 
     /// Since when a voter could not take part in writes. `None` if nothing shows that.
@@ -223,10 +223,10 @@ impl LastKnownState {
 
     /// The number of leader changes that each voter's metrics report.
     fn leader_change_counts(&self, probe: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
-        let voters = self.voters.voters();
+        let voters = self.quorum_read.voters();
         voters.filter_map(|(name, listed)| {
             let metrics = probe.evidence.members.get(name)?.metrics.value()?;
-            let reported = metrics.elections.filter(|_| metrics.member_id == Some(listed.id))?;
+            let reported = metrics.leader_changes.filter(|_| metrics.member_id == Some(listed.id))?;
             Some((name.clone(), reported))
         })
         .collect()
@@ -249,13 +249,13 @@ impl WriteCutoff {
     /// majority, which may also have accepted writes.
     fn advance_if_election_observed(mut self, before: &Self, now: Time) -> Self {
         let has_increased = |(name, count): (&MemberName, &i64)| {
-            before.elections.get(name).is_some_and(|earlier| count > earlier)
+            before.leader_changes.get(name).is_some_and(|earlier| count > earlier)
         };
-        let noticed_at = self.elections.iter().any(has_increased).then(|| now.max(self.at));
-        self.elected = noticed_at.or(before.elected);
-        self.at = self.elected.map_or(self.at, |elected| self.at.max(elected));
-        for (name, count) in &before.elections {
-            self.elections.get_or_insert_with(name.clone(), || *count);
+        let noticed_at = self.leader_changes.iter().any(has_increased).then(|| now.max(self.at));
+        self.last_election_seen_at = noticed_at.or(before.last_election_seen_at);
+        self.at = self.last_election_seen_at.map_or(self.at, |elected| self.at.max(elected));
+        for (name, count) in &before.leader_changes {
+            self.leader_changes.get_or_insert_with(name.clone(), || *count);
         }
         self
     }

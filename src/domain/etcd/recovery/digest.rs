@@ -174,7 +174,7 @@ mod tests {
                 status.db_size += 1;
             }
         }
-        case.observed.as_mut().unwrap().highest += 1;
+        case.observed.as_mut().unwrap().highest_revision += 1;
         case.quiesced.insert("m1".into(), case.evidence.members["m1"].clone());
         assert_eq!(after.digest(), before);
     }

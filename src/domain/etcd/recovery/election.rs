@@ -47,8 +47,7 @@ pub struct StartRefusal<'a> {
     pub holder: Option<&'a str>,
     /// True if the members that are running or start before this one are enough to elect a leader. This member may then
     /// start after that election.
-    #[deprecated(note = "RENAME may_start_after_election")]
-    pub is_next: bool,
+    pub may_start_after_election: bool,
 }
 
 impl<'a> Election<'a> {
@@ -74,7 +73,7 @@ impl<'a> Election<'a> {
                     holders.find(|holder| self.could_outvote_holder(*holder, voter, &voting_after_start))?;
                 Some(StartRefusal {
                     holder,
-                    is_next: voting.iter().filter(|voter| !self.is_hung_vote_ignored(voter)).count()
+                    may_start_after_election: voting.iter().filter(|voter| !self.is_hung_vote_ignored(voter)).count()
                         > self.voters / 2,
                 })
             });
@@ -165,21 +164,21 @@ mod tests {
         assert_eq!(startable_members(&election), "bc");
         assert_eq!(
             election.check_safe_to_start("a"),
-            Err(StartRefusal { holder: Some("c"), is_next: true })
+            Err(StartRefusal { holder: Some("c"), may_start_after_election: true })
         );
         election.down.remove("b");
         assert_eq!(startable_members(&election), "ac", "one that does not start makes room");
         election.down = ["a", "b"].into();
         assert_eq!(
             election.check_safe_to_start("a"),
-            Err(StartRefusal { holder: Some("c"), is_next: false })
+            Err(StartRefusal { holder: Some("c"), may_start_after_election: false })
         );
         election.possibly_ahead.remove("c");
         assert_eq!(startable_members(&election), "ab", "it was given up");
         election.complete.clear();
         assert_eq!(
             election.check_safe_to_start("a"),
-            Err(StartRefusal { holder: None, is_next: false })
+            Err(StartRefusal { holder: None, may_start_after_election: false })
         );
     }
 

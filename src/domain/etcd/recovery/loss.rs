@@ -157,13 +157,13 @@ impl Loss {
     pub fn estimate(last_known: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
         // A store that was never written to serves revision 1, but its snapshot reports 0.
         let kept = &SurvivingData { revision: kept.revision.max(1), read: kept.read.clone() };
-        let reported = last_known.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
-        let highest = reported.fold(last_known.highest, i64::max);
+        let reported = last_known.learner_revisions.values().copied().chain(writes.prometheus).chain(writes.backup);
+        let highest = reported.fold(last_known.highest_revision, i64::max);
         let last_kept_read = last_known.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
         let is_measured =
-            last_known.timing.is_measured_since(last_kept_read.map_or(last_known.voters.began, |(at, _)| *at));
+            last_known.observation_gaps.is_measured_since(last_kept_read.map_or(last_known.quorum_read.began, |(at, _)| *at));
         let until = last_known.write_cutoff.as_ref().map(|cutoff| cutoff.at).filter(|_| is_measured);
-        let non_writing_voters = last_known.write_cutoff.as_ref().map_or_default(|cutoff| cutoff.closed.clone());
+        let non_writing_voters = last_known.write_cutoff.as_ref().map_or_default(|cutoff| cutoff.non_writing_voters.clone());
         let window = LossWindow { from: last_kept_read.map(|(began, _)| *began), until };
         let lower = revisions_between(highest, kept.revision);
         let rate_cap =
@@ -177,13 +177,13 @@ impl Loss {
             Err(_) if !is_measured => LossUpperBound::Unknown(UnboundedReason::ClockSet),
             Err(why) => LossUpperBound::Unknown(why),
         });
-        let sole_voter = last_known.voters.sole_voter_without_quorum();
-        let voters = last_known.voters.voters().map(|(name, _)| name);
+        let sole_voter = last_known.quorum_read.sole_voter_without_quorum();
+        let voters = last_known.quorum_read.voters().map(|(name, _)| name);
         let voters = voters.filter(|name| sole_voter.is_none_or(|only| only == *name));
         let unread = voters.filter(|name| !kept.read.contains_key(*name)).cloned().collect();
         let clients: BTreeSet<&String> = last_known.clients.values().flatten().collect();
         let clients = clients.into_iter().cloned().collect();
-        let ahead = last_known.learners.iter().filter(|(_, revision)| **revision > kept.revision);
+        let ahead = last_known.learner_revisions.iter().filter(|(_, revision)| **revision > kept.revision);
         let ahead = ahead.map(|(name, revision)| (name.clone(), *revision)).collect();
         let locations = BTreeSet::new();
         Self {
@@ -276,17 +276,17 @@ impl LossUpperBound {
 fn upper_bound_from_wals(last_known: &LastKnownState, kept: &SurvivingData) -> Option<LossUpperBound> {
     // Only one voter has ever started, so no other has served a client. A member acknowledges a write only after
     // applying it, so this voter's data has every acknowledged write, even if its WAL was not read.
-    if let Some(voter) = last_known.voters.sole_voter_without_quorum() {
+    if let Some(voter) = last_known.quorum_read.sole_voter_without_quorum() {
         let max_revision = kept.read.get(voter)?.unwrap_or(kept.revision);
         return Some(LossUpperBound::Read {
             most: revisions_between(max_revision, kept.revision),
             logs: vec![voter.clone()],
         });
     }
-    let voters = last_known.voters.voters().map(|(name, _)| name);
+    let voters = last_known.quorum_read.voters().map(|(name, _)| name);
     let logs = voters.filter_map(|name| Some((name.clone(), (*kept.read.get(name)?)?)));
     let logs: BTreeMap<MemberName, i64> = logs.collect();
-    let are_enough = logs.len() >= last_known.voters.voters().count().div_ceil(2);
+    let are_enough = logs.len() >= last_known.quorum_read.voters().count().div_ceil(2);
     let max_revision = logs.values().max().filter(|_| are_enough)?;
     let most = revisions_between(*max_revision, kept.revision);
     Some(LossUpperBound::Read { most, logs: logs.into_keys().collect() })
@@ -301,9 +301,9 @@ fn revision_cap_from_rate(
     highest: i64,
 ) -> Result<(i64, u64), UnboundedReason> {
     let per_s = per_s.ok_or(UnboundedReason::NoRate)?;
-    let until = until.filter(|until| *until >= last_known.voters.began).ok_or(UnboundedReason::NoEnd)?;
-    let max_writes = per_s.saturating_mul(covering_seconds(until.since(last_known.voters.began)));
-    let max_revision = last_known.voters.revision.saturating_add(i64::try_from(max_writes).unwrap_or(i64::MAX));
+    let until = until.filter(|until| *until >= last_known.quorum_read.began).ok_or(UnboundedReason::NoEnd)?;
+    let max_writes = per_s.saturating_mul(covering_seconds(until.since(last_known.quorum_read.began)));
+    let max_revision = last_known.quorum_read.revision.saturating_add(i64::try_from(max_writes).unwrap_or(i64::MAX));
     let is_refuted = max_revision < highest || per_s < last_known.peak_rate.mean_per_second;
     if is_refuted { Err(UnboundedReason::RateRefuted) } else { Ok((max_revision, per_s)) }
 }

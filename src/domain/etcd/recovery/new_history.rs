@@ -25,20 +25,20 @@ pub(crate) struct NewHistory<'a> {
 impl<'a> NewHistory<'a> {
     /// The new history that a probe found, if any.
     pub(crate) fn find(probe: &'a Observation, previous: &'a LastKnownState) -> Option<Self> {
-        let read = probe.evidence.voters.as_ref().filter(|_| !probe.judgement.voters_current)?;
+        let read = probe.evidence.quorum_read.as_ref().filter(|_| !probe.judgement.voters_current)?;
         Some(Self { read, previous, evidence: &probe.evidence })
     }
 
     /// The previous voters that answer or run, but not as a part of the new history.
     pub(crate) fn running_old_members(self) -> impl Iterator<Item = &'a MemberName> {
-        self.previous.voters.voters().map(|(name, _)| name).filter(move |name| {
+        self.previous.quorum_read.voters().map(|(name, _)| name).filter(move |name| {
             self.evidence.members.get(*name).is_some_and(|it| self.runs_old_history(name, it))
         })
     }
 
     /// The previous voters whose names the new cluster does not list.
     pub(crate) fn omitted_members(self) -> impl Iterator<Item = &'a MemberName> {
-        let names = self.previous.voters.voters().map(|(name, _)| name);
+        let names = self.previous.quorum_read.voters().map(|(name, _)| name);
         names.filter(move |name| !self.read.members.contains_key(*name))
     }
 
@@ -50,7 +50,7 @@ impl<'a> NewHistory<'a> {
         };
         let is_listed = self.read.members.values().any(|listed| listed.id == status.member_id);
         // A restore with the previous cluster token keeps all IDs, so only the data tells the two apart.
-        let last_revision = self.previous.voters.revision;
+        let last_revision = self.previous.quorum_read.revision;
         let has_old_revision = self.read.revision < last_revision && status.revision >= last_revision;
         // An old member that leads the new cluster, or is in sync with its leader, has no other writes.
         let leader = self.read.voters().find(|(_, it)| Some(it.id) == status.leader);
@@ -58,7 +58,7 @@ impl<'a> NewHistory<'a> {
         let has_old_wal = has_same_wal(name) == Some(true)
             && !is_in_sync_with_leader(self.evidence, name, leader.map(|(name, _)| name))
             && self.read.voters().any(|(other, listed)| {
-                let old_entry = self.previous.voters.members.get(other);
+                let old_entry = self.previous.quorum_read.members.get(other);
                 old_entry.is_some_and(|it| it.id == listed.id) && has_same_wal(other) == Some(false)
             });
         status.cluster_id != self.read.cluster_id || !is_listed || has_old_revision || has_old_wal

@@ -27,7 +27,7 @@ pub(crate) fn refine_forming_verdict(
         judgement.quorum = Quorum::Lost { survivors: Vec::new(), permanent: true };
         judgement.reason =
             "quorate has no record of this cluster, and every member in the inventory is attested as lost".into();
-    } else if context.built.is_some() {
+    } else if context.rebuilt_cluster_id.is_some() {
         // No probe has read the restored cluster yet, so the `single-cluster` safety check must block. It blocks on
         // `unknown`, but not on `forming`.
         judgement.quorum = Quorum::Unknown;

@@ -10,21 +10,21 @@ pub struct WriteCutoff {
     /// No write was acknowledged after this time.
     pub at: Time,
     /// The voters that could not write then, because they were down or reported no leader.
-    #[deprecated(note = "RENAME non_writing_voters")]
-    pub closed: Vec<MemberName>,
+    #[serde(rename = "closed")]
+    pub non_writing_voters: Vec<MemberName>,
     /// Whether so many of them are permanently lost that no majority can write again.
     pub is_final: bool,
     /// The highest revision reported by then. A higher one later shows further writes.
     pub revision: i64,
     /// Each voter's count of leader changes. An increase shows that a majority existed since.
     #[serde(default)]
-    #[deprecated(note = "RENAME leader_changes")]
-    pub elections: SmallMap<MemberName, i64>,
+    #[serde(rename = "elections")]
+    pub leader_changes: SmallMap<MemberName, i64>,
     /// When a voter's count of leader changes was last seen to increase. A majority existed until about then, so `at`
     /// cannot be earlier.
     #[serde(default)]
-    #[deprecated(note = "RENAME last_election_seen_at")]
-    pub elected: Option<Time>,
+    #[serde(rename = "elected")]
+    pub last_election_seen_at: Option<Time>,
 }
 
 /// Tracks periods whose length quorate could not measure. quorate measures its own downtime by the wall clock. That is
@@ -32,16 +32,16 @@ pub struct WriteCutoff {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservationGaps {
     /// Whether quorate's clock was ahead of the wall clock at the last probe.
-    #[deprecated(note = "RENAME is_ahead_of_wall_clock")]
-    pub is_ahead: bool,
+    #[serde(rename = "is_ahead")]
+    pub is_ahead_of_wall_clock: bool,
     /// The time of the last restart or wall clock jump that followed a period of unknown length.
-    #[deprecated(note = "RENAME last_gap_end")]
-    pub gap: Option<Time>,
+    #[serde(rename = "gap")]
+    pub last_gap_end: Option<Time>,
 }
 
 impl ObservationGaps {
     /// Whether all time since `since` was measured.
     pub fn is_measured_since(self, since: Time) -> bool {
-        self.gap.is_none_or(|gap| gap < since)
+        self.last_gap_end.is_none_or(|gap| gap < since)
     }
 }

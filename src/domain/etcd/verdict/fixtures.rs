@@ -67,7 +67,7 @@ fn process_reading(pid: u32) -> Reading<Option<Process>> {
         pid,
         started_at: None,
         argv: Vec::new(),
-        takes_none: false,
+        is_not_accepting_connections: false,
         forces: None,
         clients: Vec::new(),
     }))
@@ -220,7 +220,7 @@ impl MemberReadingsBuilder {
             revision: Some(revision),
             has_leader: Some(has_leader),
             learner: Some(false),
-            elections: None,
+            leader_changes: None,
             quota: None,
             fsyncs: None,
             commits: None,
@@ -232,7 +232,7 @@ impl MemberReadingsBuilder {
     pub fn with_leader_changes(self, member: EtcdId, seen: i64) -> Self {
         let mut readings = self.with_metrics(member, 100, false);
         let mut metrics = readings.0.metrics.value().expect("it was just set").clone();
-        metrics.elections = Some(seen);
+        metrics.leader_changes = Some(seen);
         readings.0.metrics = known_reading(metrics);
         readings
     }
@@ -291,27 +291,27 @@ pub fn last_known_state(names: &[&str], revision: i64) -> LastKnownState {
         epoch: Epoch { cluster_id: CLUSTER_ID, recoveries: 0 },
         at,
         reads: vec![(at, revision)],
-        highest: revision,
-        learners: SmallMap::default(),
+        highest_revision: revision,
+        learner_revisions: SmallMap::default(),
         peak_rate: PeakWriteRate::default(),
         write_cutoff: None,
-        marks: voters.members.keys().map(|m| (m.clone(), format!("wal-{m}"))).collect(),
+        wal_identities: voters.members.keys().map(|m| (m.clone(), format!("wal-{m}"))).collect(),
         versions: SmallMap::default(),
         source_trust: SmallMap::default(),
         clients: SmallMap::default(),
-        forces: SmallMap::default(),
+        force_flag_sources: SmallMap::default(),
         former_volumes: SmallMap::default(),
         is_rebuilt: false,
         given_up: Vec::new(),
         peer_url_mismatches: Vec::new(),
-        replaced: None,
+        previous_cluster_id: None,
         other_history: None,
         checkpoint: None,
         rolled_back: Vec::new(),
-        absent: Vec::new(),
-        timing: crate::etcd::recovery::write_cutoff::ObservationGaps::default(),
+        non_following_voters: Vec::new(),
+        observation_gaps: crate::etcd::recovery::write_cutoff::ObservationGaps::default(),
         config_hashes: Arc::default(),
-        voters,
+        quorum_read: voters,
     }
 }
 
@@ -335,9 +335,9 @@ pub fn empty_case() -> VerdictCase {
             members: SmallMap::default(),
             hosts: SmallMap::default(),
             certificates: Vec::new(),
-            voters: None,
+            quorum_read: None,
             read_error: None,
-            refused: false,
+            was_read_rejected: false,
             split_reads: Vec::new(),
             discovered: None,
             claims: Vec::new(),
@@ -376,7 +376,7 @@ impl VerdictCase {
 
     /// Makes the linearizable read succeed with this result.
     pub fn with_quorum_read(mut self, set: QuorumRead) -> Self {
-        self.evidence.voters = Some(set);
+        self.evidence.quorum_read = Some(set);
         self
     }
 
@@ -388,13 +388,13 @@ impl VerdictCase {
 
     /// Makes etcd reject the linearizable read.
     pub fn with_rejected_read(mut self, why: &str) -> Self {
-        self.evidence.refused = true;
+        self.evidence.was_read_rejected = true;
         self.with_failed_read(why)
     }
 
     /// Splits the members into two clusters, each with a leader.
     pub fn with_split_brain(mut self, sets: [QuorumRead; 2]) -> Self {
-        (self.evidence.voters, self.evidence.split_reads) = (None, sets.into());
+        (self.evidence.quorum_read, self.evidence.split_reads) = (None, sets.into());
         self
     }
 
@@ -436,10 +436,10 @@ impl VerdictCase {
 
     pub fn assess(&self) -> Judgement {
         let last_known = self.observed.as_ref();
-        let ours = self.built.or_else(|| last_known.map(|row| row.voters.cluster_id));
+        let ours = self.built.or_else(|| last_known.map(|row| row.quorum_read.cluster_id));
         let (attested, built) = (&self.attested, self.built);
         let writes = crate::etcd::recovery::loss::WriteHints::default();
-        let known = VerdictContext { last_known, writes, attested, doubts: &[], built };
+        let known = VerdictContext { last_known, writes, attested, doubts: &[], rebuilt_cluster_id: built };
         judge(&self.evidence.clone().select_cluster(ours), known, &self.quiesced, NOW)
     }
 }

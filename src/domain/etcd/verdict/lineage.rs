@@ -32,11 +32,11 @@ impl Lineage {
         last_known: &LastKnownState,
         doubts: &[HistoryDoubt],
     ) -> Self {
-        let Some(read) = &evidence.voters else { return Self::Unbroken };
+        let Some(read) = &evidence.quorum_read else { return Self::Unbroken };
         if let Some(doubt) = doubts.iter().find(|it| it.applies_to(read, evidence, last_known)) {
             return Self::Broken(doubt.sign);
         }
-        if read.revision < last_known.voters.revision {
+        if read.revision < last_known.quorum_read.revision {
             return Self::Broken(DoubtSign::LowerRevision);
         }
         match Self::of_voters(evidence, last_known, read) {
@@ -53,8 +53,8 @@ impl Lineage {
         // If a majority serves on new data with a different raft log, the cluster was recreated, even if a member with
         // the old data follows that majority.
         let on_new_data = serving().filter(|(name, status)| {
-            status.revision > last_known.voters.revision
-                && has_different_raft_log(status, &last_known.voters)
+            status.revision > last_known.quorum_read.revision
+                && has_different_raft_log(status, &last_known.quorum_read)
                 && has_old_data(evidence, last_known, name, status) == Some(false)
         });
         if on_new_data.count() > read.voters().count() / 2 {
@@ -62,7 +62,7 @@ impl Lineage {
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
         // The cluster came up between the status requests and the read.
-        if furthest.is_none() && read.cluster_id != last_known.voters.cluster_id {
+        if furthest.is_none() && read.cluster_id != last_known.quorum_read.cluster_id {
             return Self::Unread;
         }
         let if_not_recreated = if only_absent_voters_remain(last_known, read) {
@@ -103,7 +103,7 @@ fn sign_of_other_data(
     last_known: &LastKnownState,
     read: &QuorumRead,
 ) -> Option<DoubtSign> {
-    let old_read = &last_known.voters;
+    let old_read = &last_known.quorum_read;
     // Count against the longer voter list: an operator may have reduced the cluster to one member on purpose.
     let is_old_majority = |predicate: &dyn Fn(&MemberName) -> bool| {
         let old = read.voters().filter(|(name, now)| {
@@ -112,8 +112,8 @@ fn sign_of_other_data(
         old.count() > read.voters().count().max(old_read.voters().count()) / 2
     };
     let has_new_wal = |name: &MemberName| {
-        let wal_identity = evidence.members.get(name).and_then(|it| it.data.value()?.mark.as_ref());
-        last_known.marks.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity)
+        let wal_identity = evidence.members.get(name).and_then(|it| it.data.value()?.wal_identity.as_ref());
+        last_known.wal_identities.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity)
     };
     // A later revision takes a later log entry, unless the log began again on a snapshot.
     let has_shorter_log =
@@ -147,8 +147,8 @@ pub(super) fn is_restored(evidence: &EtcdEvidence, read: &QuorumRead) -> bool {
 
 /// Whether the only old voters left are ones that did not follow the leader at the last read.
 fn only_absent_voters_remain(last_known: &LastKnownState, read: &QuorumRead) -> bool {
-    let ids = last_known.voters.voters().map(|(_, old)| old.id);
-    let (non_following, following): (Vec<_>, Vec<_>) = ids.partition(|id| last_known.absent.contains(id));
+    let ids = last_known.quorum_read.voters().map(|(_, old)| old.id);
+    let (non_following, following): (Vec<_>, Vec<_>) = ids.partition(|id| last_known.non_following_voters.contains(id));
     let has_any = |ids: &[_]| read.voters().any(|(_, listed)| ids.contains(&listed.id));
     has_any(&non_following) && !following.is_empty() && !has_any(&following)
 }
@@ -176,13 +176,13 @@ fn has_old_data(
     name: &MemberName,
     status: &MemberStatus,
 ) -> Option<bool> {
-    let old_entry = last_known.voters.members.iter().find(|(_, old)| old.id == status.member_id);
-    let Some((old_name, _)) = old_entry.filter(|_| status.cluster_id == last_known.voters.cluster_id) else {
+    let old_entry = last_known.quorum_read.members.iter().find(|(_, old)| old.id == status.member_id);
+    let Some((old_name, _)) = old_entry.filter(|_| status.cluster_id == last_known.quorum_read.cluster_id) else {
         return Some(false);
     };
-    let Some(known_wal) = last_known.marks.get(old_name) else { return Some(true) };
+    let Some(known_wal) = last_known.wal_identities.get(old_name) else { return Some(true) };
     let data = evidence.members.get(name)?.data.value()?;
-    (data.state == DataState::Present).then(|| data.mark.as_ref().is_none_or(|wal_identity| wal_identity == known_wal))
+    (data.state == DataState::Present).then(|| data.wal_identity.as_ref().is_none_or(|wal_identity| wal_identity == known_wal))
 }
 
 /// Evidence that the cluster was recreated, and not just moved or replaced member by member. `None` if there is none.
@@ -192,7 +192,7 @@ fn recreation_evidence(
     new_read: &QuorumRead,
     status: &MemberStatus,
 ) -> Option<DoubtSign> {
-    let old_read = &last_known.voters;
+    let old_read = &last_known.quorum_read;
     let lists_id = |read: &QuorumRead, id| read.members.values().any(|listed| listed.id == id);
     // If all members were replaced one by one, no old ID remains, so compare them by name.
     let has_old_id = new_read.voters().any(|(_, listed)| lists_id(old_read, listed.id));
@@ -204,9 +204,9 @@ fn recreation_evidence(
         evidence.members.contains_key(*name) && !is_still_member
     });
     if non_writing_entries(status.raft_index, status.revision) < 0 {
-        let wal_identity = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
+        let wal_identity = |name: &MemberName| evidence.members.get(name)?.data.value()?.wal_identity.as_ref();
         let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
-        if left_out.iter().any(|name| wal_identity(name).is_some() && wal_identity(name) == last_known.marks.get(*name)) {
+        if left_out.iter().any(|name| wal_identity(name).is_some() && wal_identity(name) == last_known.wal_identities.get(*name)) {
             return Some(DoubtSign::ExcludesVoterWithData);
         }
         let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
@@ -272,7 +272,7 @@ mod tests {
             let mut case =
                 case_with_leader(running_member(99).with_wal_mark("wal-m1"), &ALL_MEMBERS);
             let (row, read) =
-                (case.observed.as_ref().unwrap(), case.evidence.voters.as_mut().unwrap());
+                (case.observed.as_ref().unwrap(), case.evidence.quorum_read.as_mut().unwrap());
             read.began = row.at.before(std::time::Duration::from_millis(head_start));
             row.update_overtaken_read(read);
             assert_eq!(case.assess().voters_current, is_trusted, "{head_start}");
@@ -284,19 +284,19 @@ mod tests {
     fn recreated_cluster_is_not_trusted() {
         let (alone, other) = (&ALL_MEMBERS[..1], EtcdId(0xc2));
         let mut later = case_on_new_wal(100, &ALL_MEMBERS);
-        later.observed.as_mut().unwrap().voters.term = 8;
+        later.observed.as_mut().unwrap().quorum_read.term = 8;
         let behind =
             |revision, mark| running_member(revision).with_leader("m1").with_wal_mark(mark);
         let followed = case_on_new_wal(160, &ALL_MEMBERS)
             .with_member("m2", behind(160, "new"))
             .with_member("m3", behind(100, "wal-m3"));
         let mut regrown = case_on_new_wal(100, &ALL_MEMBERS[..2]);
-        let listed = &mut regrown.evidence.voters.as_mut().unwrap().members;
+        let listed = &mut regrown.evidence.quorum_read.as_mut().unwrap().members;
         std::sync::Arc::make_mut(listed).get_mut("m2").unwrap().id = EtcdId(22);
         let lagged = |revision| {
             let mut case =
                 case_with_leader(running_member(revision).with_wal_mark("wal-m1"), alone);
-            case.observed.as_mut().unwrap().absent.push(member_id_of("m1"));
+            case.observed.as_mut().unwrap().non_following_voters.push(member_id_of("m1"));
             case
         };
         let restored = || {
@@ -307,7 +307,7 @@ mod tests {
         };
         let all_moved = case_on_new_wal(100, &ALL_MEMBERS).with_member("m2", behind(100, "new"));
         let mut bumped = restored().with_member("m2", member_without_data(DataState::Empty));
-        bumped.observed.as_mut().unwrap().voters.index = 501;
+        bumped.observed.as_mut().unwrap().quorum_read.index = 501;
         let unread = || running_member(100).without_host_readings();
         let cases = vec![
             ("forced on one that lagged", lagged(100), Some("that lagged")),
@@ -386,10 +386,10 @@ mod tests {
                 attested,
                 writes: WriteHints::default(),
                 doubts: &[],
-                built: None,
+                rebuilt_cluster_id: None,
             };
             let probe = Observation::from_evidence(case.evidence, &case.quiesced, known, NOW);
-            assert_eq!(probe.remembered.marks.contains_key("m1"), is_kept);
+            assert_eq!(probe.retained_readings.wal_identities.contains_key("m1"), is_kept);
         }
     }
 }

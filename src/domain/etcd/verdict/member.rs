@@ -84,7 +84,7 @@ impl MemberObservation {
         let state = &mut self.state;
         let is_ahead_of_read = read.is_some_and(|read| state.revision > Some(read.revision));
         let Some(replaced) =
-            state.replaced.as_ref().filter(|_| is_ahead_of_read && !state.quiesced)
+            state.data_replaced_reason.as_ref().filter(|_| is_ahead_of_read && !state.quiesced)
         else {
             return self;
         };
@@ -181,11 +181,11 @@ pub(super) fn assess_uninventoried_member(
         unmounted: None,
         forces: None,
         address_conflict: None,
-        replaced: None,
+        data_replaced_reason: None,
         may_run: false,
         stranded: false,
-        data_back: false,
-        closed: false,
+        has_data_reappeared: false,
+        is_address_vacant: false,
         permanence: attestation.map(|_| Permanence::Attested),
         quiesced: false,
         why,
@@ -270,11 +270,11 @@ pub(super) fn assess_member(
         unmounted: current.data.unmounted_detail().map(str::to_owned),
         forces: current.process.value().and_then(|process| process.as_ref()?.forces.clone()),
         address_conflict: place::foreign_etcd_reason(readings, listed, list, last_known),
-        replaced: data_loss.or_else(|| history?.data_replaced_reason(reported_revision(readings))),
+        data_replaced_reason: data_loss.or_else(|| history?.data_replaced_reason(reported_revision(readings))),
         may_run: has_sign_of_life(readings) || matches!(readings.process.value(), Some(Some(_))),
         stranded: false,
-        data_back: is_data_back,
-        closed: place::is_address_vacant(readings),
+        has_data_reappeared: is_data_back,
+        is_address_vacant: place::is_address_vacant(readings),
         permanence: is_down.then(|| assess_permanence(data, data_dir, &context)).flatten(),
         quiesced: context.before_takedown.is_some(),
         why,
@@ -487,7 +487,7 @@ fn is_proven_not_serving(
         (Some(_), (_, true)) => Some(false),
         (Some(process), _) => {
             let has_leader = readings.metrics.value().and_then(|metrics| metrics.has_leader);
-            (has_leader == Some(false) || process.takes_none).then_some(true)
+            (has_leader == Some(false) || process.is_not_accepting_connections).then_some(true)
         }
     }
 }

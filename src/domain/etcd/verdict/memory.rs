@@ -31,14 +31,14 @@ impl<'a> VoterHistoryCheck<'a> {
         is_rebuilt: bool,
     ) -> Self {
         let id = |member_list: &QuorumRead| member_list.members.get(name).map(|listed| listed.id);
-        let wal_identity = readings.data.value().and_then(|data| data.mark.as_ref());
+        let wal_identity = readings.data.value().and_then(|data| data.wal_identity.as_ref());
         let is_other_wal =
-            last_known.marks.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity);
-        let is_same_member = !is_rebuilt && id(&last_known.voters) == member_list.and_then(id);
+            last_known.wal_identities.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity);
+        let is_same_member = !is_rebuilt && id(&last_known.quorum_read) == member_list.and_then(id);
         let has_new_wal_directory = is_same_member && is_other_wal;
         Self {
             readings,
-            last_read_revision: last_known.voters.revision,
+            last_read_revision: last_known.quorum_read.revision,
             has_new_wal_directory,
             was_in_foreign_cluster: last_known.was_in_foreign_cluster(name),
             was_rolled_back: is_same_member && wal_identity.is_some() && last_known.has_revision_regressed(name),

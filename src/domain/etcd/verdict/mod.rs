@@ -72,7 +72,7 @@ impl MemberState {
         self.alive == Some(false)
             && self.data == Some(DataState::Present)
             && self.permanence.is_none()
-            && self.replaced.is_none()
+            && self.data_replaced_reason.is_none()
             && !self.quiesced
     }
 }
@@ -186,24 +186,21 @@ pub struct MemberState {
     pub address_conflict: Option<String>,
     /// Why a voter's data is not, or may not be, the data that it last served with.
     #[serde(skip)]
-    #[deprecated(note = "RENAME data_replaced_reason")]
-    pub replaced: Option<String>,
+    pub data_replaced_reason: Option<String>,
     /// Whether its host shows a process, or anything answers at its address, even just the peer port. Such a member may
     /// vote.
     #[serde(skip)]
     pub may_run: bool,
     /// Whether its client port refuses connections and no process is seen. This does not prove that it is down.
     #[serde(skip)]
-    #[deprecated(note = "RENAME is_address_vacant")]
-    pub closed: bool,
+    pub is_address_vacant: bool,
     /// Whether it is a pod that still has its volume, while too many voters are permanently lost for a quorum to
     /// return. Kubernetes may start it only briefly or never, so it counts as a survivor whether or not it runs.
     #[serde(skip)]
     pub stranded: bool,
     /// Whether its data has reappeared since a run took the member down.
     #[serde(skip)]
-    #[deprecated(note = "RENAME has_data_reappeared")]
-    pub data_back: bool,
+    pub has_data_reappeared: bool,
     /// Why the member is permanently lost. Set only for a member that is down.
     pub permanence: Option<Permanence>,
     /// Whether a run has stopped or masked the member, or moved its data. Its state then comes from its earlier
@@ -406,16 +403,16 @@ impl Judgement {
         };
         let absent = self.members.values().filter(|member| member.voter && member.follows != Some(true));
         let absent = absent.filter_map(|member| member.id).collect();
-        let mut retained = RetainedReadings { absent, ..RetainedReadings::default() };
+        let mut retained = RetainedReadings { non_following_voters: absent, ..RetainedReadings::default() };
         for (name, member) in evidence.members.iter().filter(|(name, _)| should_retain(name)) {
-            let wal_identity = member.data.value().and_then(|data| data.mark.clone());
-            retained.marks.extend(wal_identity.map(|wal_identity| (name.clone(), wal_identity)));
+            let wal_identity = member.data.value().and_then(|data| data.wal_identity.clone());
+            retained.wal_identities.extend(wal_identity.map(|wal_identity| (name.clone(), wal_identity)));
             let version = member.client.value().map(|status| status.version.clone());
             retained.versions.extend(version.map(|version| (name.clone(), version)));
             let process = member.process.value().and_then(Option::as_ref);
             retained.clients.extend(process.map(|process| (name.clone(), process.clients.clone())));
-            retained.forces.extend(process.map(|process| (name.clone(), process.forces.clone())));
-            let listed = evidence.voters.as_ref().and_then(|read| read.members.get(name));
+            retained.force_flag_sources.extend(process.map(|process| (name.clone(), process.forces.clone())));
+            let listed = evidence.quorum_read.as_ref().and_then(|read| read.members.get(name));
             let trust =
                 listed.and_then(|listed| MemberSourceTrust::from_serving_member(name, listed, evidence));
             retained.source_trust.extend(trust.map(|trust| (name.clone(), trust)));

@@ -28,7 +28,7 @@ pub(super) fn foreign_etcd_reason(
     let (member_list, cluster_id) = (member_list?, status.cluster_id);
     if cluster_id != member_list.cluster_id {
         let is_of_replaced_cluster = last_known.is_some_and(|stored| {
-            stored.replaced == Some(cluster_id) && (stored.is_rebuilt || status.leader.is_none())
+            stored.previous_cluster_id == Some(cluster_id) && (stored.is_rebuilt || status.leader.is_none())
         });
         return (!is_of_replaced_cluster).then(|| format!("a member of another cluster is running ({cluster_id})"));
     }

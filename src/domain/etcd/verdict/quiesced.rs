@@ -35,7 +35,7 @@ pub(super) fn was_restarted(current: &MemberEvidence, before: &MemberEvidence) -
     // An unmounted volume counts as having no WAL. Had the new process created one under the mount point, the data
     // would have been read as present.
     let has_no_wal = |readings: &MemberEvidence| {
-        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
+        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.is_only_volume_checked)
             || (has_just_started && readings.data.unmounted_detail().is_some())
     };
     let is_only_tls_handshake = has_just_started && current.peer.cause() == Some(UnknownReadingCause::Tls);

@@ -43,7 +43,7 @@ pub fn judge(
     quiesced: &QuiescedMembers,
     now: Time,
 ) -> Judgement {
-    let VerdictContext { last_known, attested, doubts, built, .. } = verdict_context;
+    let VerdictContext { last_known, attested, doubts, rebuilt_cluster_id: built, .. } = verdict_context;
     // Ignore the stored state if the inventory no longer has any etcd member.
     let stored = last_known.filter(|_| !evidence.members.is_empty());
     let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
@@ -51,10 +51,10 @@ pub fn judge(
     let is_trusted = |read: &&QuorumRead| {
         built == Some(read.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
     };
-    let trusted_read = evidence.voters.as_ref().filter(is_trusted);
+    let trusted_read = evidence.quorum_read.as_ref().filter(is_trusted);
     // Once operators have attested all old voters, the stored state does not apply to the new cluster.
     let stored = stored.filter(|_| !(are_all_attested && trusted_read.is_some()));
-    let list = trusted_read.or_else(|| stored.map(|stored| &stored.voters));
+    let list = trusted_read.or_else(|| stored.map(|stored| &stored.quorum_read));
     // If the current cluster was accepted although it does not continue the stored history, it was rebuilt. New data
     // directories are then expected.
     let is_rebuilt = trusted_read.is_some_and(|read| !is_same_history(read, stored));
@@ -76,7 +76,7 @@ pub fn judge(
         has_trusted_read: trusted_read.is_some(),
         has_two_source_kinds: source_kinds.len() >= 2,
         read_error: evidence.read_error.as_deref(),
-        was_read_rejected: evidence.refused,
+        was_read_rejected: evidence.was_read_rejected,
         split_reason: (is_split && built.is_some()).then_some(split_reason),
         members: &members,
     };
@@ -85,7 +85,7 @@ pub fn judge(
     let alarms = alarm::active_alarm_kinds(evidence);
     let voter_count = table.voters.as_ref().map_or(0, Vec::len);
     let mut quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
-    if let (Some(untrusted_read), None, Some(last_known)) = (&evidence.voters, trusted_read, stored) {
+    if let (Some(untrusted_read), None, Some(last_known)) = (&evidence.quorum_read, trusted_read, stored) {
         let untrusted_reason = untrusted_cluster_reason(untrusted_read, last_known, lineage);
         // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
         if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, untrusted_read) {
@@ -174,7 +174,7 @@ fn mark_stranded_pods(
         let volume = evidence.members.get(name).and_then(|readings| readings.data.value());
         state.stranded = state.permanence.is_none()
             && state.data == Some(DataState::Present)
-            && volume.is_some_and(|volume| volume.unopened);
+            && volume.is_some_and(|volume| volume.is_only_volume_checked);
     }
 }
 
@@ -194,7 +194,7 @@ fn untrusted_cluster_reason(
         "the responding cluster accepts writes at revision {} (last seen: {}), but has a different history ({sign}), so \
          it is not trusted and may lack acknowledged writes; find out who started it before stopping it, and to keep \
          it, use `quorate accept-history`",
-        untrusted_read.revision, last_known.voters.revision
+        untrusted_read.revision, last_known.quorum_read.revision
     )
 }
 
@@ -239,7 +239,7 @@ fn apply_alarms<'a>(
 /// members lost their data. Such a cluster is remembered in `LastKnownState::other_history`, and stays untrusted after
 /// its revision catches up.
 pub(crate) fn is_same_history(read: &QuorumRead, last_known: Option<&LastKnownState>) -> bool {
-    last_known.is_none_or(|LastKnownState { voters: stored_read, other_history, .. }| {
+    last_known.is_none_or(|LastKnownState { quorum_read: stored_read, other_history, .. }| {
         read.revision >= stored_read.revision
             && !other_history.as_ref().is_some_and(|other_history| {
                 other_history.is_continued_by(&read.cluster_identity(), &stored_read.cluster_identity())

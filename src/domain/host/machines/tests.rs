@@ -62,7 +62,7 @@ impl MachinesFixture {
     }
 
     fn store_check(&mut self, plug: &str, check: MappingCheck) {
-        let controller = power_with_plug(plug).controller_entry();
+        let controller = power_with_plug(plug).controller_and_machine();
         self.mappings.insert(HOST.into(), PowerMapping { host: HOST.into(), controller, check });
     }
 

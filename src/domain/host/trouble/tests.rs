@@ -22,7 +22,7 @@ fn readiness_with_failures(failing: &[&str]) -> Readiness {
 fn healthy_control_plane() -> HostObservation {
     let server = ServiceObservation {
         is_pod: true,
-        answer: Some(readiness_with_failures(&[])),
+        readiness: Some(readiness_with_failures(&[])),
         ..service_running_for(60)
     };
     let services = [
@@ -58,7 +58,7 @@ fn service_mut<'h>(host: &'h mut HostObservation, name: &str) -> &'h mut Service
 
 fn kill_service(host: &mut HostObservation, name: &str) {
     let seen = service_mut(host, name);
-    (seen.process, seen.answer) = (None, None);
+    (seen.process, seen.readiness) = (None, None);
 }
 
 fn add_expired_certificate(host: &mut HostObservation, service: &str) {
@@ -102,7 +102,7 @@ fn root_cause_takes_precedence() {
         host.reaches_etcd = Some(false);
     });
     check_diagnosis(API_SERVER, ServiceFailureCause::Etcd, |host| {
-        service_mut(host, API_SERVER).answer =
+        service_mut(host, API_SERVER).readiness =
             Some(readiness_with_failures(&["etcd", "poststarthook/x"]));
     });
     check_diagnosis(API_SERVER, ServiceFailureCause::Certificate, |host| {
@@ -129,7 +129,7 @@ fn root_cause_takes_precedence() {
 #[test]
 fn starting_api_server_is_not_hung() {
     let begun = |answer: Option<Readiness>| ServiceObservation {
-        answer,
+        readiness: answer,
         is_pod: true,
         ..service_running_for(1)
     };
@@ -147,13 +147,13 @@ fn starting_api_server_is_not_hung() {
     });
     // A server that is shutting down keeps serving, and is restarted by whatever stopped it.
     check_diagnosis(API_SERVER, ServiceFailureCause::Starts, |host| {
-        service_mut(host, API_SERVER).answer = Some(readiness_with_failures(&["shutdown"]));
+        service_mut(host, API_SERVER).readiness = Some(readiness_with_failures(&["shutdown"]));
     });
     check_diagnosis(API_SERVER, ServiceFailureCause::Hangs, |host| {
-        service_mut(host, API_SERVER).answer = None;
+        service_mut(host, API_SERVER).readiness = None;
     });
     check_diagnosis(API_SERVER, ServiceFailureCause::Hangs, |host| {
-        service_mut(host, API_SERVER).answer = Some(readiness_with_failures(&["log"]));
+        service_mut(host, API_SERVER).readiness = Some(readiness_with_failures(&["log"]));
     });
 }
 
@@ -162,7 +162,7 @@ fn starting_api_server_is_not_hung() {
 fn kms_failure_is_not_a_hang() {
     for failing in [&["kms-providers"][..], &["informer-sync", "kms-provider-0"]] {
         check_diagnosis(API_SERVER, ServiceFailureCause::Kms, |host| {
-            service_mut(host, API_SERVER).answer = Some(readiness_with_failures(failing));
+            service_mut(host, API_SERVER).readiness = Some(readiness_with_failures(failing));
         });
     }
     assert_eq!(ServiceFailureCause::Kms.label(), "kms");

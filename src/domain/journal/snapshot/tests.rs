@@ -100,7 +100,7 @@ fn observed_playbooks_survive_a_snapshot() {
     let bytes = Snapshot::capture(&state, Time(0)).encode().unwrap();
     let snapshot = Snapshot::decode(&bytes).unwrap();
     let expected = ["etcd-start-members", "etcd-rebuild-hosts"].map(PlaybookName::from);
-    assert_eq!(snapshot.incidents[0].observed_playbooks, expected);
+    assert_eq!(snapshot.incidents[0].skipped_in_observe_mode, expected);
 }
 
 #[test]

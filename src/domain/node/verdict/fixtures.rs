@@ -19,12 +19,12 @@ pub fn ready_node() -> Node {
         can_run_agent: true,
         labels: Some(crate::node::labels::NodeLabels::default()),
         zone: None,
-        machine: None,
+        machine_id: None,
         system_uuid: None,
         boot_id: None,
         provider_id: None,
         addresses: Vec::new(),
-        marks: Vec::new(),
+        controller_annotations: Vec::new(),
     }
 }
 
@@ -35,5 +35,5 @@ pub fn ready_condition(holds: Option<bool>) -> Option<NodeReadyCondition> {
         Some(false) => ("KubeletNotReady", "container runtime network not ready"),
         None => ("NodeStatusUnknown", "Kubelet stopped posting node status."),
     };
-    Some(NodeReadyCondition { holds, reason: Arc::from(reason), message: Arc::from(message) })
+    Some(NodeReadyCondition { is_true: holds, reason: Arc::from(reason), message: Arc::from(message) })
 }

@@ -29,7 +29,7 @@ fn assess_with_leases(
             let at = NOW.before(Duration::from_secs(ago));
             let renewed = if leases == LeaseBehavior::Move { at.0 } else { 0 };
             let duration = Duration::from_secs(40);
-            let lease = |node: &NodeName| Lease { node: node.clone(), renewed, duration };
+            let lease = |node: &NodeName| Lease { node: node.clone(), renewal_digest: renewed, duration };
             heartbeats.record_leases(&nodes.keys().map(lease).collect::<Vec<_>>(), at, at);
         }
     }
@@ -104,16 +104,16 @@ fn intentionally_down_nodes_are_excluded() {
         [mark(&current, "a"), mark(&wanted, desired), mark(state, "Done")].concat()
     };
     for (node, told) in [
-        (Node { marks: config("b"), ..ready_node() }, "machine config operator"),
+        (Node { controller_annotations: config("b"), ..ready_node() }, "machine config operator"),
         (Node { cordoned: true, ..ready_node() }, "cordoned"),
         (Node { deleting: true, ..ready_node() }, "being deleted"),
         (Node { created: NOW.before(Duration::from_mins(9)), ..ready_node() }, "is new"),
         (Node { taints: taint("karpenter.sh/disrupted"), ..ready_node() }, "karpenter"),
         (
-            Node { marks: mark("weave.works/kured-reboot-in-progress", "x"), ..ready_node() },
+            Node { controller_annotations: mark("weave.works/kured-reboot-in-progress", "x"), ..ready_node() },
             "kured",
         ),
-        (Node { marks: mark(state, "Working"), ..ready_node() }, "machine config operator"),
+        (Node { controller_annotations: mark(state, "Working"), ..ready_node() }, "machine config operator"),
     ] {
         check_verdict(
             node.clone(),
@@ -126,7 +126,7 @@ fn intentionally_down_nodes_are_excluded() {
             check_verdict(away, LeaseBehavior::Unasked, NodeVerdict::Excluded, told);
         }
     }
-    let updated = Node { marks: config("a"), ..node_with_ready_status(None) };
+    let updated = Node { controller_annotations: config("a"), ..node_with_ready_status(None) };
     check_verdict(updated, LeaseBehavior::Unasked, NodeVerdict::Unreachable, "stopped posting");
 }
 

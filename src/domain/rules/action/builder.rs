@@ -55,13 +55,13 @@ impl ActionSpec {
     /// Names the argument in which a call can declare what it changes.
     #[must_use]
     pub fn changes_declared_in(self, argument: &'static str) -> Self {
-        Self { changes_by: Some(argument), ..self }
+        Self { changes_argument: Some(argument), ..self }
     }
 
     /// Names the argument that holds a Prometheus query.
     #[must_use]
     pub fn runs_query_in(self, argument: &'static str) -> Self {
-        Self { promql_in: Some(argument), ..self }
+        Self { promql_argument: Some(argument), ..self }
     }
 
     /// Names an argument that must be a literal, so that no parameter or label can choose it.
@@ -91,56 +91,56 @@ impl ActionSpec {
     /// Sets the Kubernetes permissions with which the action gives better results.
     #[must_use]
     pub fn may_use_permissions(self, rules: &[RequiredRbacRule]) -> Self {
-        Self { optional_verbs: rules.to_vec(), ..self }
+        Self { optional_permissions: rules.to_vec(), ..self }
     }
 
     /// Names the output field that holds the size of a member's data, in bytes.
     #[must_use]
     pub fn reports_data_size_in(self, field: &'static str) -> Self {
-        Self { size_in: Some(field), ..self }
+        Self { data_size_field: Some(field), ..self }
     }
 
     /// Names the output field whose text expressions can read as JSON. The output's type must declare `json` and
     /// `json_error`, which the engine adds.
     #[must_use]
     pub fn replies_with_json_in(self, field: &'static str) -> Self {
-        Self { json_in: Some(field), ..self }
+        Self { json_field: Some(field), ..self }
     }
 
     /// Sets the kind of files that the action leaves on its member's host.
     #[must_use]
     pub fn leaves_files(self, kind: RetainedFileKind) -> Self {
-        Self { keeps: Some(kind), ..self }
+        Self { retained_files: Some(kind), ..self }
     }
 
     /// Declares that no rollback can reverse the action, so that it must be at or after the point of no return.
     #[must_use]
     pub fn cannot_be_undone(self) -> Self {
-        Self { is_final: true, ..self }
+        Self { has_no_rollback: true, ..self }
     }
 
     /// Declares that the action takes its member out of service, so that verdicts use the member's earlier readings.
     #[must_use]
     pub fn quiesces_member(self) -> Self {
-        Self { quiesces: true, ..self }
+        Self { takes_member_out_of_service: true, ..self }
     }
 
     /// Declares that the action starts its member, so that verdicts use the member's live readings again.
     #[must_use]
     pub fn starts_member(self) -> Self {
-        Self { releases: true, ..self }
+        Self { returns_member_to_service: true, ..self }
     }
 
     /// Declares that a call with an unknown outcome may be repeated, except during a rollback.
     #[must_use]
     pub fn safe_to_repeat(self) -> Self {
-        Self { repeats: true, ..self }
+        Self { is_safe_to_repeat: true, ..self }
     }
 
     /// Declares that the action builds a new cluster, whose ID is the output `cluster_id`.
     #[must_use]
     pub fn builds_new_cluster(self) -> Self {
-        Self { builds: true, ..self }
+        Self { builds_cluster: true, ..self }
     }
 
     /// Declares that the action promotes the learner in its `id` argument.
@@ -164,20 +164,19 @@ impl ActionSpec {
     /// Declares that the action chooses the member whose data a rebuild keeps.
     #[must_use]
     pub fn chooses_survivor(self) -> Self {
-        Self { chooses: true, ..self }
+        Self { selects_survivor: true, ..self }
     }
 
     /// Declares that the action supplies a backup, so that its playbook needs no surviving member.
     #[must_use]
     pub fn supplies_backup_as_survivor(self) -> Self {
-        Self { replaces_survivor: true, ..self }
+        Self { supplies_backup: true, ..self }
     }
 
     /// Declares that the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
     #[must_use]
-    #[deprecated(note = "RENAME reports_measurements")]
-    pub fn reports_figures(self) -> Self {
-        Self { measures: true, ..self }
+    pub fn reports_measurements(self) -> Self {
+        Self { has_measurements: true, ..self }
     }
 
     /// Declares what the action does with backups.
@@ -195,7 +194,7 @@ impl ActionSpec {
     /// Declares that a playbook with this action requests approval in every mode.
     #[must_use]
     pub fn always_needs_approval(self) -> Self {
-        Self { is_shown: true, ..self }
+        Self { requires_approval: true, ..self }
     }
 
     /// Declares that a rollback leaves the action's writes in place, so that the run ends as failed instead of undone.
@@ -207,7 +206,7 @@ impl ActionSpec {
     /// Declares that the action affects only notifications, so that its failure never fails or parks a run.
     #[must_use]
     pub fn affects_only_notifications(self) -> Self {
-        Self { is_incidental: true, ..self }
+        Self { only_affects_notifications: true, ..self }
     }
 
     /// Declares that the `text` argument is sent to the `notify` channels when the action completes.

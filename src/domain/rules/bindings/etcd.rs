@@ -152,10 +152,10 @@ records! {
         may_run: Bool => state.may_run;
         /// Why a voter's data differs from the data it last served: its directory was emptied, restored or recreated.
         /// Absent otherwise.
-        replaced: Str => state.replaced.as_deref();
+        replaced: Str => state.data_replaced_reason.as_deref();
         /// Whether the member's client port is closed and no process is reported. This does not prove that the member
         /// is down.
-        closed: Bool => state.closed;
+        closed: Bool => state.is_address_vacant;
         /// Why the member is permanently lost, if that is proven.
         permanence: Word(PERMANENCE_KINDS) => state.permanence.map(Permanence::label);
         /// Whether this run has stopped or masked the member, or moved its data.

@@ -48,7 +48,7 @@ records! {
         /// In playbooks: the ID of this run.
         id: Str => &run.id.to_string();
         pending_upload: Record(UPLOAD) =>
-            run.plan.ordered.as_ref().and_then(|it| it.pending_upload.as_ref()).map(upload_value);
+            run.plan.manual_or_scheduled.as_ref().and_then(|it| it.pending_upload.as_ref()).map(upload_value);
     }
 
     UPLOAD = fn upload_value(upload: &PendingUpload) {

@@ -18,8 +18,7 @@ pub struct Trace {
     /// The path and value of each reading, in order of first use. `None` means absent.
     pub readings: Vec<(String, Option<Value>)>,
     /// Whether `readings` was truncated.
-    #[deprecated(note = "RENAME is_truncated")]
-    pub is_cut: bool,
+    pub is_truncated: bool,
     /// The accessed paths whose values will only be known later.
     pub holes: BTreeSet<String>,
     /// The root variables of all readings, including truncated ones.
@@ -34,7 +33,7 @@ pub(super) struct Tracer<'t> {
 impl<'t> Tracer<'t> {
     pub(super) fn new(is_known_later: &'t dyn Fn(&str) -> bool) -> Self {
         let (readings, holes, roots) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let trace = Trace { value: Ok(Value::Null), readings, is_cut: false, holes, roots };
+        let trace = Trace { value: Ok(Value::Null), readings, is_truncated: false, holes, roots };
         Self { is_known_later, trace }
     }
 
@@ -45,7 +44,7 @@ impl<'t> Tracer<'t> {
         trace.readings.retain(|(_, found)| {
             found.as_ref().is_none_or(|found| charge_for_value(found, &mut fuel, 0).is_ok())
         });
-        trace.is_cut |= trace.readings.len() < count;
+        trace.is_truncated |= trace.readings.len() < count;
         trace
     }
 
@@ -66,7 +65,7 @@ impl<'t> Tracer<'t> {
         if trace.readings.len() < READINGS_MAX {
             trace.readings.push((path, found.cloned()));
         } else {
-            trace.is_cut = true;
+            trace.is_truncated = true;
         }
     }
 }

@@ -100,7 +100,7 @@ impl<'n, F: Form<'n>> Row<'n> for Plain<F> {
 
     fn describe(&self, name: &'static str, about: &'static str) -> Vec<KeySchema> {
         let (form, default) = (self.form.schema(), self.default.clone());
-        vec![KeySchema { name, about, form, need: self.need, default }]
+        vec![KeySchema { name, about, form, requirement: self.need, default }]
     }
 
     fn take(

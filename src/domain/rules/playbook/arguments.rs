@@ -43,7 +43,7 @@ pub fn read(
         let mut fields = MapReader::of(node, sink)?;
         for declared in &spec.args {
             let Some(value) = fields.get(declared.name) else { continue };
-            let arg = if spec.promql_in == Some(declared.name) {
+            let arg = if spec.promql_argument == Some(declared.name) {
                 read_query(value, schema, sink)
             } else {
                 read_argument(value, &StoredArgType::from(&declared.ty), schema, sink)
@@ -60,7 +60,7 @@ pub fn read(
             sink.push(&codes::BAD_ARGUMENT, &key.span, message, help);
         }
     }
-    if let Some(name) = spec.changes_by
+    if let Some(name) = spec.changes_argument
         && let Some(value_node) = node
             .get(name)
             .filter(|_| args.get(name).is_some_and(|arg| arg.literal_text().is_none()))
@@ -102,11 +102,11 @@ fn check_required_args(
     traits: &ActionTraits,
     is_given: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let missing = traits.takes.iter().find(|(name, declared)| declared.required && !is_given(name));
+    let missing = traits.declared_args.iter().find(|(name, declared)| declared.required && !is_given(name));
     if let Some((name, _)) = missing {
         return Err(format!("{action} needs `{name}`"));
     }
-    let is_optional = |name: &str| traits.takes.get(name).is_some_and(|declared| !declared.required);
+    let is_optional = |name: &str| traits.declared_args.get(name).is_some_and(|declared| !declared.required);
     if !(is_optional("member") && is_optional("host")) {
         return Ok(());
     }
@@ -378,9 +378,9 @@ pub fn check_call(
     plan: &Plan,
 ) -> Result<(), String> {
     for (name, value) in args {
-        let declared = traits.takes.get(name.as_str());
+        let declared = traits.declared_args.get(name.as_str());
         let declared = declared.ok_or_else(|| format!("{action} has no argument `{name}`"))?;
-        check_value(&declared.shape, value, Some(plan))
+        check_value(&declared.ty, value, Some(plan))
             .map_err(|why| format!("{action}: {name}: {why}"))?;
     }
     check_required_args(action, traits, |name| args.contains_key(name))

@@ -78,8 +78,7 @@ pub struct Playbook {
     /// SHA-256 of [`Playbook::text`], hex.
     pub digest: String,
     /// A summary for checking the playbooks that call this one.
-    #[deprecated(note = "RENAME summary")]
-    pub outline: CalleeSummary,
+    pub summary: CalleeSummary,
 }
 
 impl Playbook {
@@ -110,18 +109,17 @@ impl Playbook {
     pub fn may_be_scheduled(&self) -> bool {
         self.action_calls().iter().all(|call| !call.traits.changes.affects_cluster())
             && self.destroys == DestructionLevel::Nothing
-            && !self.outline.irreversible
-            && self.outline.approval_sections.is_empty()
+            && !self.summary.irreversible
+            && self.summary.approval_sections.is_empty()
             && self.params.iter().all(|param| !param.required)
     }
 
     /// Whether the playbook only maintains etcd's database, and needs no parameters. It can run on a schedule too, but
     /// under the guards and the approval of a repair.
-    #[deprecated(note = "RENAME is_database_maintenance")]
-    pub fn is_upkeep(&self) -> bool {
+    pub fn is_database_maintenance(&self) -> bool {
         changes_only_store(&self.steps)
             && self.destroys == DestructionLevel::Nothing
-            && !self.outline.irreversible
+            && !self.summary.irreversible
             && self.params.iter().all(|param| !param.required)
     }
 
@@ -160,7 +158,7 @@ pub fn collect_action_calls(steps: &[Step]) -> Vec<&ActionCall> {
 /// Whether these steps report measurements, as a backup or a drill does, and change nothing in the cluster.
 pub(crate) fn only_backs_up(steps: &[Step]) -> bool {
     let calls = collect_action_calls(steps);
-    calls.iter().any(|call| call.traits.measures)
+    calls.iter().any(|call| call.traits.has_measurements)
         && calls.iter().all(|call| !call.traits.changes.affects_cluster())
 }
 
@@ -174,7 +172,7 @@ pub(crate) fn changes_only_store(steps: &[Step]) -> bool {
 
 /// Whether these steps start from a backup, and not from a member's data.
 pub fn needs_no_survivor(steps: &[Step]) -> bool {
-    collect_action_calls(steps).iter().any(|call| call.traits.replaces_survivor)
+    collect_action_calls(steps).iter().any(|call| call.traits.supplies_backup)
 }
 
 /// A summary of a playbook, used to check the playbooks that call it.

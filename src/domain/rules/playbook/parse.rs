@@ -140,7 +140,7 @@ pub(crate) fn parse_with_hooks(
         verify_message: verify_message.flatten(),
         digest: sha256_hex(&text),
         text,
-        outline: CalleeSummary {
+        summary: CalleeSummary {
             document: document.into(),
             called,
             output: Type::record_of(scope.outputs_missing_from(&outer)),

@@ -44,8 +44,8 @@ impl ReplyValues {
 
     fn mark_action(&self, call: &mut ActionCall) {
         for (name, arg) in &mut call.args {
-            if let Some(declared) = call.traits.takes.get(name.as_str()) {
-                self.mark_arg(name, &declared.shape, arg);
+            if let Some(declared) = call.traits.declared_args.get(name.as_str()) {
+                self.mark_arg(name, &declared.ty, arg);
             }
         }
     }

@@ -25,28 +25,27 @@ pub struct ActionTraits {
     pub changes: ChangeScope,
     /// Whether the action cannot be rolled back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME has_no_rollback")]
-    pub is_final: bool,
+    #[serde(rename = "is_final")]
+    pub has_no_rollback: bool,
     /// How a resumed run handles an interrupted call.
     pub on_resume: OnResume,
     /// Whether the action takes its member out of service. Once the step starts, verdicts use the member's earlier
     /// readings, so that the run's own change does not count as a fault.
     #[serde(rename = "holds", default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME takes_member_out_of_service")]
-    pub quiesces: bool,
+    pub takes_member_out_of_service: bool,
     /// Whether the action starts its member. Once it completes, verdicts use the member's live readings again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME returns_member_to_service")]
-    pub releases: bool,
+    #[serde(rename = "releases")]
+    pub returns_member_to_service: bool,
     /// Whether a call with an unknown outcome may be repeated automatically. This does not apply during a rollback,
     /// which must not assume that the call had no effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME is_safe_to_repeat")]
-    pub repeats: bool,
+    #[serde(rename = "repeats")]
+    pub is_safe_to_repeat: bool,
     /// Whether the action builds a new cluster, whose ID is the output's `cluster_id`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME builds_cluster")]
-    pub builds: bool,
+    #[serde(rename = "builds")]
+    pub builds_cluster: bool,
     /// Whether the action promotes the learner named by its `id` argument.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub promotes: bool,
@@ -59,68 +58,68 @@ pub struct ActionTraits {
     pub stateless: bool,
     /// Whether the output names the survivor that a repair starts from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME selects_survivor")]
-    pub chooses: bool,
+    #[serde(rename = "chooses")]
+    pub selects_survivor: bool,
     /// Whether the action supplies a backup instead of a survivor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME supplies_backup")]
-    pub replaces_survivor: bool,
+    #[serde(rename = "replaces_survivor")]
+    pub supplies_backup: bool,
     /// Whether the output contains measurements to record, such as a backup's size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME has_measurements")]
-    pub measures: bool,
+    #[serde(rename = "measures")]
+    pub has_measurements: bool,
     /// What the action does with backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME data_size_field")]
-    pub size_in: Option<String>,
+    #[serde(rename = "size_in")]
+    pub data_size_field: Option<String>,
     /// The output field whose text expressions can read as JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[deprecated(note = "RENAME json_field")]
-    pub json_in: Option<String>,
+    #[serde(rename = "json_in")]
+    pub json_field: Option<String>,
     /// Whether the action only affects notifications, so that its failure never fails or parks a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[deprecated(note = "RENAME only_affects_notifications")]
-    pub is_incidental: bool,
+    #[serde(rename = "is_incidental")]
+    pub only_affects_notifications: bool,
     /// The declared arguments, by name.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
-    #[deprecated(note = "RENAME declared_args")]
-    pub takes: SmallMap<String, StoredArgSpec>,
+    #[serde(rename = "takes")]
+    pub declared_args: SmallMap<String, StoredArgSpec>,
     /// The output fields that are times. JSON stores them as strings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[deprecated(note = "RENAME time_fields")]
-    pub times: Vec<String>,
+    #[serde(rename = "times")]
+    pub time_fields: Vec<String>,
 }
 
 impl From<&ActionSpec> for ActionTraits {
     fn from(spec: &ActionSpec) -> Self {
         let declared = spec.args.iter().map(|arg| {
             let declared =
-                StoredArgSpec { shape: StoredArgType::from(&arg.ty), required: arg.required };
+                StoredArgSpec { ty: StoredArgType::from(&arg.ty), required: arg.required };
             (arg.name.to_owned(), declared)
         });
         Self {
             changes: spec.changes,
-            is_final: spec.is_final,
+            has_no_rollback: spec.has_no_rollback,
             on_resume: spec.on_resume,
-            quiesces: spec.quiesces,
-            releases: spec.releases,
-            repeats: spec.repeats,
-            builds: spec.builds,
+            takes_member_out_of_service: spec.takes_member_out_of_service,
+            returns_member_to_service: spec.returns_member_to_service,
+            is_safe_to_repeat: spec.is_safe_to_repeat,
+            builds_cluster: spec.builds_cluster,
             promotes: spec.promotes,
             fences: spec.fences,
             stateless: spec.stateless,
-            chooses: spec.chooses,
-            replaces_survivor: spec.replaces_survivor,
-            measures: spec.measures,
+            selects_survivor: spec.selects_survivor,
+            supplies_backup: spec.supplies_backup,
+            has_measurements: spec.has_measurements,
             backup_role: spec.backup_role,
-            size_in: spec.size_in.map(str::to_owned),
-            json_in: spec.json_in.map(str::to_owned),
-            is_incidental: spec.is_incidental,
-            takes: declared.collect(),
-            times: time_field_names(&spec.output),
+            data_size_field: spec.data_size_field.map(str::to_owned),
+            json_field: spec.json_field.map(str::to_owned),
+            only_affects_notifications: spec.only_affects_notifications,
+            declared_args: declared.collect(),
+            time_fields: time_field_names(&spec.output),
         }
     }
 }
@@ -135,8 +134,7 @@ fn time_field_names(output: &Type) -> Vec<String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredArgSpec {
     /// The argument's type.
-    #[deprecated(note = "RENAME ty")]
-    pub shape: StoredArgType,
+    pub ty: StoredArgType,
     /// Whether the argument is required.
     pub required: bool,
 }
@@ -259,7 +257,7 @@ impl FromStr for StoredArgType {
 impl Serialize for StoredArgSpec {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mark = if self.required { "" } else { "?" };
-        to.collect_str(&format_args!("{}{mark}", self.shape))
+        to.collect_str(&format_args!("{}{mark}", self.ty))
     }
 }
 
@@ -268,7 +266,7 @@ impl<'de> Deserialize<'de> for StoredArgSpec {
         let text = std::borrow::Cow::<'de, str>::deserialize(from)?;
         let required = !text.ends_with('?');
         let shape = text.trim_end_matches('?').parse().map_err(de::Error::custom)?;
-        Ok(Self { shape, required })
+        Ok(Self { ty: shape, required })
     }
 }
 
@@ -297,7 +295,7 @@ mod tests {
         ];
         for shape in shapes {
             for required in [true, false] {
-                let takes = StoredArgSpec { shape: shape.clone(), required };
+                let takes = StoredArgSpec { ty: shape.clone(), required };
                 let json = serde_json::to_string(&takes).unwrap();
                 assert_eq!(serde_json::from_str::<StoredArgSpec>(&json).unwrap(), takes, "{json}");
             }

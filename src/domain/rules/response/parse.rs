@@ -221,7 +221,7 @@ fn read_response_spec(
         subject,
         signals,
         when: when?,
-        opens_by_poll: false,
+        is_always_probe_triggered: false,
         follows_triggers: false,
         memory: memory.unwrap_or(DEFAULT_ALERT_MEMORY),
         stale_after: stale_after.unwrap_or(DEFAULT_STALE_AFTER),
@@ -540,7 +540,7 @@ fn parse_rung(
         runs_once,
         with: params,
         definitions,
-        needs: Vec::new(),
+        needed_capabilities: Vec::new(),
     })
 }
 

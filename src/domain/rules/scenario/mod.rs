@@ -131,8 +131,7 @@ pub struct Event {
     /// The event's line number in the file.
     pub line: usize,
     /// The kind of event and its details.
-    #[deprecated(note = "RENAME kind")]
-    pub happens: ScenarioEventKind,
+    pub kind: ScenarioEventKind,
 }
 
 /// The kinds of timeline event.

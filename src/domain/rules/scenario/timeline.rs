@@ -116,7 +116,7 @@ pub(super) fn parse_event(
     Some(Event {
         at: at?,
         line: line_and_column(sink.text(), node.span.start).0,
-        happens: events.pop()?,
+        kind: events.pop()?,
     })
 }
 

@@ -44,10 +44,10 @@ fn call_inlines_steps_and_verify() {
     let StepKind::Wait { until, timeout, .. } = &steps[2].kind else { panic!("{steps:?}") };
     assert_eq!((until.source(), timeout.as_secs()), ("steps.add.output.revision > params.n", 60));
     assert_eq!(
-        playbook.outline.output.field("fix"),
-        Some(playbook.outline.output.field("fix").unwrap())
+        playbook.summary.output.field("fix"),
+        Some(playbook.summary.output.field("fix").unwrap())
     );
-    assert!(matches!(playbook.outline.output.field("fix"), Some(Type::Record(_))));
+    assert!(matches!(playbook.summary.output.field("fix"), Some(Type::Record(_))));
 }
 
 /// An approval is valid only for the playbook digest that it was given for. Editing a called playbook must therefore

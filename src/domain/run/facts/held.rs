@@ -21,7 +21,7 @@ impl Run {
         });
         last.is_some_and(|(state, call)| {
             let may_have_restarted = |entry: &StepRun| targets_member(entry) && entry.at >= state.at;
-            call.traits.quiesces && state.output().is_some() && !self.entries.values().any(may_have_restarted)
+            call.traits.takes_member_out_of_service && state.output().is_some() && !self.cleanup_entries.values().any(may_have_restarted)
         })
     }
 }

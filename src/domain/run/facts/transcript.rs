@@ -30,7 +30,7 @@ pub(crate) fn transcript(run: &Run) -> String {
             {
                 sections.extend(section(&format!("{path}.{name}"), &field_text(value)));
             }
-        } else if let StepStatus::Failed { failure, .. } = &state.stage {
+        } else if let StepStatus::Failed { failure, .. } = &state.status {
             // A message can quote the reply, so the one that is the run's cause is not repeated.
             sections.extend(if cause.is_some_and(|it| it.message.contains(&failure.message)) {
                 section(&format!("{path} output"), &failure.output)
@@ -40,7 +40,7 @@ pub(crate) fn transcript(run: &Run) -> String {
             });
         }
     }
-    bounded(sections.join("\n"))
+    truncate_transcript(sections.join("\n"))
 }
 
 fn field_text(value: &Json) -> String {
@@ -59,8 +59,7 @@ fn section(title: &str, body: &str) -> Option<String> {
 }
 
 /// Cuts a text to [`TRANSCRIPT_BYTES_MAX`], and says so at its end.
-#[deprecated(note = "RENAME truncate_transcript")]
-pub(crate) fn bounded(mut transcript: String) -> String {
+pub(crate) fn truncate_transcript(mut transcript: String) -> String {
     if transcript.len() > TRANSCRIPT_BYTES_MAX {
         let notice = format!("\n… (cut; the output had {})", text::bytes(transcript.len() as u64));
         transcript.truncate(transcript.floor_char_boundary(TRANSCRIPT_BYTES_MAX - notice.len()));
@@ -75,10 +74,10 @@ mod tests {
 
     #[test]
     fn long_output_is_cut() {
-        let cut = bounded("é".repeat(TRANSCRIPT_BYTES_MAX));
+        let cut = truncate_transcript("é".repeat(TRANSCRIPT_BYTES_MAX));
         assert!(cut.len() <= TRANSCRIPT_BYTES_MAX);
         assert!(cut.ends_with("é\n… (cut; the output had 64 KiB)"));
-        assert_eq!(bounded("short".into()), "short");
+        assert_eq!(truncate_transcript("short".into()), "short");
     }
 
     #[test]

@@ -38,7 +38,7 @@ fn run_awaiting_approval(destroys: DestructionLevel) -> Run {
     let plan = Arc::make_mut(&mut run.plan);
     plan.destroys = destroys;
     if let StepKind::Action(probe) = &mut plan.steps[0].kind {
-        probe.traits.size_in = Some("data_bytes".into());
+        probe.traits.data_size_field = Some("data_bytes".into());
     }
     let (output, released, built) = (json!({"data_bytes": 1 << 30}), None, None);
     let found =

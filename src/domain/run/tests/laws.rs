@@ -67,7 +67,7 @@ impl RunSimulation<'_> {
     /// Checks the invariants of an event before it is applied.
     fn check_event_invariants(&mut self, event: &RunEvent) {
         if let RunEvent::StepStarted { step, .. } = event {
-            let stage = self.run.steps.get(step).map(|row| &row.stage);
+            let stage = self.run.steps.get(step).map(|row| &row.status);
             let fresh = !matches!(stage, Some(StepStatus::Done { .. } | StepStatus::Started));
             assert!(fresh && self.run.unwind.is_none(), "{step} is done twice");
         } else if let RunEvent::EntryStarted { entry, .. } = event {
@@ -85,7 +85,7 @@ impl RunSimulation<'_> {
     /// Undo goes backwards, and never past the point of no return.
     fn check_undo_order(&mut self, entry: &EntryKey) {
         if entry.list == CleanupList::Undo {
-            assert!(self.run.past_return.is_none(), "{entry:?}");
+            assert!(self.run.point_of_no_return.is_none(), "{entry:?}");
             let order = self.run.steps[&entry.step].order;
             let backwards = self.undone.last().is_none_or(|last| order <= *last);
             assert!(backwards, "{entry:?}\n{}", self.log.join("\n"));
@@ -95,10 +95,10 @@ impl RunSimulation<'_> {
 
     /// Checks that the outcome matches the state of the steps and their cleanup.
     fn check_outcome(&self, outcome: Outcome) {
-        let broken = self.run.entries.values().any(|row| row.stage.is_broken());
+        let broken = self.run.cleanup_entries.values().any(|row| row.status.is_doubted_or_permanently_failed());
         assert!(!broken || outcome == Outcome::Failed, "{outcome:?}\n{}", self.log.join("\n"));
         for (row, at) in lists::started_steps(&self.run) {
-            assert_ne!(row.stage, StepStatus::Started, "{} is under way", at.path);
+            assert_ne!(row.status, StepStatus::Started, "{} is under way", at.path);
             for list in [CleanupList::Undo, CleanupList::Finally] {
                 let undoes = self.run.unwind.as_ref().is_some_and(|unwind| unwind.undo);
                 if outcome == Outcome::Failed || (list == CleanupList::Undo && !undoes) {
@@ -131,10 +131,10 @@ impl RunSimulation<'_> {
             )
         });
         assert!(todos.len() == 1 || !whole, "{}", shown());
-        let rows = self.run.steps.values().chain(self.run.entries.values());
-        let under_way = rows.filter(|row| row.stage == StepStatus::Started).count();
+        let rows = self.run.steps.values().chain(self.run.cleanup_entries.values());
+        let under_way = rows.filter(|row| row.status == StepStatus::Started).count();
         assert!(!whole || under_way == 0, "{}", shown());
-        if self.run.past_return.is_some() {
+        if self.run.point_of_no_return.is_some() {
             let undoes = |todo: &WorkItem<'_>| {
                 let undo = todo.entry().is_some_and(|key| key.list == CleanupList::Undo);
                 undo || matches!(todo, WorkItem::Unwind(..))
@@ -182,7 +182,7 @@ impl RunSimulation<'_> {
         }
         if self.dice.one_in(self.trouble * 40)
             && self.run.unwind.is_none()
-            && self.run.past_return.is_none()
+            && self.run.point_of_no_return.is_none()
         {
             let failure = tool_failure();
             let undo = true;
@@ -204,7 +204,7 @@ impl RunSimulation<'_> {
     }
 
     fn simulate_operator(&mut self) {
-        let past = self.run.past_return.is_some();
+        let past = self.run.point_of_no_return.is_some();
         let event = if self.dice.one_in(6) {
             let outcome = Outcome::Parked;
             RunEvent::UnwindStarted {
@@ -255,15 +255,15 @@ impl RunSimulation<'_> {
             }
             WorkItem::Entry(key, _, entry) | WorkItem::RetryEntry(key, _, entry, _) => {
                 let tries =
-                    self.run.entries.get(key).map_or(1, super::StepRun::next_attempt_number);
+                    self.run.cleanup_entries.get(key).map_or(1, super::StepRun::next_attempt_number);
                 let last = entry.retry.is_final_attempt(tries, &tool_failure());
                 self.simulate_entry_start(key, last, goes_wrong);
             }
             WorkItem::ResolveEntry(key, _, entry) => {
                 // The running attempt is already included in `attempts`.
-                let row = &self.run.entries[key];
+                let row = &self.run.cleanup_entries[key];
                 let last =
-                    entry.retry.is_final_attempt(row.attempts - row.forgiven, &tool_failure());
+                    entry.retry.is_final_attempt(row.attempts - row.attempts_before_resume, &tool_failure());
                 let event = if goes_wrong {
                     entry_failed(key.clone(), last)
                 } else {
@@ -323,12 +323,12 @@ impl RunSimulation<'_> {
     fn simulate_step_end(&mut self, at: &LocatedStep<'_>, is_under_way: bool, goes_wrong: bool) {
         let path = at.path.to_string();
         let row = &self.run.steps[&at.path];
-        let counted = row.attempts - row.forgiven.min(row.attempts);
+        let counted = row.attempts - row.attempts_before_resume.min(row.attempts);
         let last =
             self.run.unwind.is_some() || at.step.retry.is_final_attempt(counted, &tool_failure());
         let changed = self.dice.below(4) > 0;
         // If the result was lost, the effect is checked, which may be inconclusive.
-        let asked = !is_under_way || row.stage != StepStatus::Started;
+        let asked = !is_under_way || row.status != StepStatus::Started;
         let event = if asked && self.dice.one_in(2) {
             if goes_wrong { super::step_doubted(&path) } else { super::step_disproved(&path) }
         } else if goes_wrong {

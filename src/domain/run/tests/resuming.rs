@@ -292,7 +292,7 @@ fn resume_retries_only_failed_finalizer() {
     apply_events(&mut run, [start, entry_failed(finalizer, true)]);
     assert_eq!(park_and_resume(&mut run), ["save[m1].scratch"]);
     assert_eq!(available_work_labels(&run), ["finally save[m1].scratch 0"]);
-    let stage = |run: &Run, path: &str| run.step(path).unwrap().stage.label();
+    let stage = |run: &Run, path: &str| run.step(path).unwrap().status.label();
     assert_eq!(stage(&run, "save[m1].scratch"), "done");
     assert_eq!(stage(&run, "save[m1].snapshot"), "failed permanently");
 }

@@ -219,7 +219,7 @@ fn disproving_irreversible_step_requires_finding() {
     complete_step(&mut run, "b", true);
     let start = step_started(&run, "gone");
     apply_events(&mut run, [start]);
-    assert_eq!(run.past_return, Some(step_path("gone")));
+    assert_eq!(run.point_of_no_return, Some(step_path("gone")));
     let undo = unwind_started(Outcome::Cancelled, true);
     assert_eq!(assert_event_rejected(&mut run, &undo).why, "the point of no return is passed");
     let nothing = RunEvent::StepDisproved { step: step_path("gone"), finding: " ".into() };
@@ -230,7 +230,7 @@ fn disproving_irreversible_step_requires_finding() {
     assert!(available_work_labels(&doubts)[0].starts_with("park: step gone was started"));
     apply_events(&mut run, [step_disproved("gone")]);
     assert_eq!(
-        (run.past_return.clone(), available_work_labels(&run)),
+        (run.point_of_no_return.clone(), available_work_labels(&run)),
         (None, vec!["begin gone".to_owned()])
     );
     apply_events(&mut run, [undo]);
@@ -274,7 +274,7 @@ fn disproved_step_keeps_its_failure() {
         [start, step_failed("a", true), unwind_started(Outcome::Undone, true), step_disproved("a")],
     );
     let row = run.step("a").unwrap();
-    assert_eq!((&row.stage, &row.failure), (&StepStatus::Disproved, &Some(tool_failure())));
+    assert_eq!((&row.status, &row.failure), (&StepStatus::Disproved, &Some(tool_failure())));
 }
 
 #[test]
@@ -293,13 +293,13 @@ fn undo_entry_has_own_retries() {
     assert!(matches!(&found[..], [WorkItem::RetryEntry(_, _, _, Time(7000))]), "{found:?}");
     apply_events(&mut run, [entry_failed(undo.clone(), false)]);
     assert_eq!(
-        run.entries[&undo].next_attempt_number(),
+        run.cleanup_entries[&undo].next_attempt_number(),
         3,
         "one that failed before it began counts, too"
     );
     let start = entry_started(&run, undo.clone());
     apply_events(&mut run, [start, super::entry_done(undo.clone())]);
-    assert!(matches!(run.entries[&undo].stage, StepStatus::Done { .. }));
+    assert!(matches!(run.cleanup_entries[&undo].status, StepStatus::Done { .. }));
 }
 
 #[test]

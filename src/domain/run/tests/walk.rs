@@ -82,7 +82,7 @@ fn noop_retry_counts_as_changed() {
     apply_events(&mut run, [start, step_failed("a", false)]);
     assert_eq!(available_work_labels(&run), ["retry a"]);
     complete_step(&mut run, "a", false);
-    let stage = &run.step("a").unwrap().stage;
+    let stage = &run.step("a").unwrap().status;
     assert!(matches!(stage, StepStatus::Done { changed: true, .. }), "{stage:?}");
 }
 

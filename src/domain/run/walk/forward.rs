@@ -122,7 +122,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         let Some(state) = self.run.steps.get(&located.path) else {
             return self.begin_or_await_approval(located);
         };
-        match &state.stage {
+        match &state.status {
             StepStatus::Done { .. } | StepStatus::Skipped => ScopeWalkStatus::Finished,
             StepStatus::Started => self.push_work(WorkItem::Resolve(located)),
             StepStatus::Disproved => self.begin_or_await_approval(located),
@@ -150,7 +150,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
     /// Begins a step, or waits if its approval request is unanswered.
     fn begin_or_await_approval(&mut self, located: LocatedStep<'r>) -> ScopeWalkStatus {
         let run = self.run;
-        let Some((_, request)) = run.ask.as_ref().filter(|(step, _)| *step == located.path) else {
+        let Some((_, request)) = run.approval_request.as_ref().filter(|(step, _)| *step == located.path) else {
             return self.push_work(WorkItem::Begin(located));
         };
         if let Some(failure) = run.approval_failure() {
@@ -164,7 +164,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
     /// The status of a loop or call whose nested steps never run, because it was skipped or it failed before they
     /// began. `None` in any other case.
     fn unexpanded_status(&mut self, located: &LocatedStep<'r>) -> Option<ScopeWalkStatus> {
-        match &self.run.steps.get(&located.path)?.stage {
+        match &self.run.steps.get(&located.path)?.status {
             StepStatus::Skipped => Some(ScopeWalkStatus::Finished),
             StepStatus::Failed { failure, last: true } => {
                 Some(self.handle_step_failure(located.clone(), failure))
@@ -181,7 +181,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         if let Some(walked) = self.unexpanded_status(&located) {
             return walked;
         }
-        if !self.run.calls.contains_key(&located.path) {
+        if !self.run.call_params.contains_key(&located.path) {
             return self.push_work(WorkItem::Expand(located));
         }
         let scope = located.path;
@@ -225,7 +225,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         if let Some(walked) = self.unexpanded_status(&located) {
             return walked;
         }
-        if !self.run.items.contains_key(&located.path) {
+        if !self.run.foreach_items.contains_key(&located.path) {
             return self.push_work(WorkItem::Expand(located));
         }
         let counts_before = (self.out.work.len(), self.out.failed.len());

@@ -58,7 +58,7 @@ pub(crate) fn cleanup_entries<'r>(located: &LocatedStep<'r>, list: CleanupList) 
 /// shown to have had no effect (disproved) needs only `finally`.
 pub(crate) fn needs_cleanup(state: &StepRun, list: CleanupList) -> bool {
     // A step without an `undo` is not reversed. The run still ends as `undone`, and its reason names the step.
-    match &state.stage {
+    match &state.status {
         StepStatus::Done { changed, .. } => *changed,
         StepStatus::Skipped => false,
         StepStatus::Disproved => state.started && list == CleanupList::Finally,
@@ -78,10 +78,10 @@ pub(crate) fn cleanup_progress<'r>(
     }
     for (index, entry) in cleanup_entries(located, list).iter().enumerate() {
         let key = EntryKey { step: located.path.clone(), list, index };
-        let Some(state) = run.entries.get(&key) else {
+        let Some(state) = run.cleanup_entries.get(&key) else {
             return CleanupProgress::Next(WorkItem::Entry(key, located.clone(), entry));
         };
-        match &state.stage {
+        match &state.status {
             StepStatus::Done { .. } | StepStatus::Skipped => {}
             StepStatus::Disproved => {
                 return CleanupProgress::Next(WorkItem::Entry(key, located.clone(), entry));
@@ -152,7 +152,7 @@ pub(crate) fn next_finalizer<'r>(run: &'r Run, scope: &Path) -> CleanupProgress<
 /// Whether a scope (the run, a loop iteration or a playbook call) has ended. That is taken to be so once a `finally`
 /// entry of one of its direct steps is done or skipped, because those entries run only at the end.
 pub(crate) fn has_scope_ended(run: &Run, scope: &Path) -> bool {
-    let own = run.entries.iter().filter(|(key, _)| key.list == CleanupList::Finally);
+    let own = run.cleanup_entries.iter().filter(|(key, _)| key.list == CleanupList::Finally);
     let mut own = own.filter(|(key, _)| key.step.scope() == *scope);
-    own.any(|(_, state)| matches!(state.stage, StepStatus::Done { .. } | StepStatus::Skipped))
+    own.any(|(_, state)| matches!(state.status, StepStatus::Done { .. } | StepStatus::Skipped))
 }

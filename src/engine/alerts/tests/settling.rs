@@ -56,7 +56,7 @@ async fn reconcile_affects_only_its_cluster() {
 async fn polling_delivers_alerts_and_keeps_those_without_the_label() {
     let bed = IntakeHarness::start().await;
     let poll = async |list: Vec<AlertState>| {
-        let request = ListRequest { asked: bed.clock.now(), delivers: true };
+        let request = ListRequest { requested_at: bed.clock.now(), counts_as_delivery: true };
         bed.intake.reconcile("c1".into(), request, list);
         yield_to_other_tasks().await;
         tokio::time::advance(Duration::from_mins(2)).await;

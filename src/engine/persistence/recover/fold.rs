@@ -105,7 +105,7 @@ impl ReplayedStream {
     fn apply(&mut self, entry: &Entry, replay: &Replay<'_>) -> Result<(), StartError> {
         let (stream, n) = (entry.stream.clone(), entry.n);
         let record = replay.decode(entry)?;
-        self.state.next = n;
+        self.state.next_position = n;
         let legal = self.state.apply(&record, entry.at);
         legal.map_err(|source| StartError::Illegal { stream, n, source })?;
         let is_known = match &record {
@@ -140,7 +140,7 @@ impl ReplayedStream {
         let mut folded = Self::default();
         match snapshot {
             Ok(snapshot) => {
-                let open = replay.store.read_at(&head.stream, snapshot.open.clone()).await?;
+                let open = replay.store.read_at(&head.stream, snapshot.replay_positions.clone()).await?;
                 // Use `apply`, not `replay_entry`, which may reduce incidents and runs to summaries. Until the snapshot
                 // is restored, it is unknown whether these can be reduced.
                 open.iter().try_for_each(|entry| folded.apply(entry, replay))?;
@@ -162,7 +162,7 @@ impl ReplayedStream {
 
     /// Takes the next position from the stream's head, since the last entries may have been deleted.
     fn advance_to_head(&mut self, head: &StreamHead) {
-        self.state.next = head.n;
+        self.state.next_position = head.n;
     }
 }
 

@@ -58,7 +58,7 @@ async fn approved_run_may_exceed_budget() {
     let bed = start_with_drained_node(1).await;
     start_manual_run_with(&bed, "node-drain", &[("node", "n5")], &[]).await.unwrap();
     let run = wait_for_runs(&bed, 1, Run::is_awaiting_approval).await.remove(0);
-    let why = run.ask.clone().unwrap().1.why().unwrap();
+    let why = run.approval_request.clone().unwrap().1.why().unwrap();
     assert!(why.contains("Approving exceeds the budget."), "{why}");
     bed.approve(&run, None).await.unwrap();
     wait_for_runs(&bed, 2, has_succeeded).await;

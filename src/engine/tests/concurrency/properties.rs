@@ -96,7 +96,7 @@ impl PropertyChecker {
 pub(super) fn response_of<'c>(cell: &'c Cell, run: &'c Run) -> Option<&'c str> {
     let response = match run.incident {
         Some(id) => &cell.state.incidents.get(&id)?.subject.response,
-        None => run.plan.ordered.as_ref()?.response.as_ref()?,
+        None => run.plan.manual_or_scheduled.as_ref()?.response.as_ref()?,
     };
     Some(response.as_str())
 }
@@ -129,7 +129,7 @@ fn check_shared_pause(cell: &Cell, bed: &EngineHarness) {
     let sharing = bed.target.shared_pause_holders();
     for run in cell.state.open_runs() {
         let has_paused = run.step("healers").and_then(StepRun::output).is_some();
-        let needs_pause = has_paused && run.entries.is_empty();
+        let needs_pause = has_paused && run.cleanup_entries.is_empty();
         assert!(!needs_pause || sharing.contains(&run.id), "the pause of {} ended early", run.id);
     }
     for run in sharing.iter().filter_map(|id| cell.state.runs.get(id)) {

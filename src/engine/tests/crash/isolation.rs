@@ -455,7 +455,7 @@ async fn loss_needs_approval_after_clock_rewind() {
         bed.advance_secs(600).await;
         let cell = bed.handle.state().cell("c1").unwrap();
         assert_eq!(cell.state.losses.size(), usize::from(is_read_again));
-        assert_eq!(cell.state.open_run().is_some_and(Run::is_awaiting_approval), !is_read_again);
+        assert_eq!(cell.state.most_important_open_run().is_some_and(Run::is_awaiting_approval), !is_read_again);
     }
 }
 
@@ -534,5 +534,5 @@ async fn halt_stops_runs_from_advancing() {
     bed.approve(&bed.wait_for_approval_request().await, None).await.unwrap();
     bed.handle.halt().await;
     bed.advance_secs(60).await;
-    assert_eq!(bed.runs().await[0].past_return, None);
+    assert_eq!(bed.runs().await[0].point_of_no_return, None);
 }

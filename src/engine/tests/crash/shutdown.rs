@@ -129,7 +129,7 @@ async fn uncertain_commit_blocks_only_its_cell() {
 async fn unfinished_steps(bed: &EngineHarness) -> Vec<String> {
     let runs = bed.runs().await;
     let rows = runs.iter().flat_map(|run| &run.steps);
-    let begun = rows.filter(|(_, row)| row.started && row.stage == StepStatus::Started);
+    let begun = rows.filter(|(_, row)| row.started && row.status == StepStatus::Started);
     begun.map(|(path, _)| path.to_string()).collect()
 }
 

@@ -147,7 +147,7 @@ async fn resume_rechecks_manually_finished_rebuild() {
     );
     let (bed, before, journal) = lose_and_repair(target, &["m2", "m3"]).await;
     let run = bed.runs().await.swap_remove(0);
-    assert!(run.step(stray).is_some_and(|step| step.stage.is_broken()), "{:?}", run.parked);
+    assert!(run.step(stray).is_some_and(|step| step.status.is_doubted_or_permanently_failed()), "{:?}", run.parked);
     // Resuming stands in for an operator who finishes the rebuild by hand.
     bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(900, "it is whole", async |bed| bed.runs().await[0].state() == "succeeded")
@@ -275,7 +275,7 @@ async fn survivor_keeps_writes_made_after_fencing() {
     let target = bed.target.clone().revision(revision + 17);
     bed.wait_until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     let run = bed.runs().await.swap_remove(0);
-    assert!(run.past_return.is_none(), "{}", run.state());
+    assert!(run.point_of_no_return.is_none(), "{}", run.state());
     let end = format!("{:?}", run.finished);
     assert!(end.contains("m1 was written to") && end.contains("`logs-unchanged`"), "{end}");
     assert_eq!(target.cluster_id_and_revision("m1"), Some((cluster, revision + 17)));
@@ -403,7 +403,7 @@ async fn fence_is_rechecked_after_long_downtime() {
             bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
         }
         let run = bed.crash_with_downtime(120).await.wait_until_finished_or_parked(900).await;
-        assert_eq!(run.past_return.is_some(), !has_data);
+        assert_eq!(run.point_of_no_return.is_some(), !has_data);
         let why = format!("{:?}", run.unwind);
         assert_eq!(why.contains("m3 was fenced but has data"), has_data, "{why}");
         assert_eq!(run.state() == "succeeded", !has_data);
@@ -438,7 +438,7 @@ async fn attestation_cannot_excuse_unreachable_fenced_host() {
             bed.attest("m3", 3600).await.unwrap();
         }
         let run = bed.wait_until_finished_or_parked(7200).await;
-        assert!(run.past_return.is_none() && run.parked.is_some(), "{}", run.state());
+        assert!(run.point_of_no_return.is_none() && run.parked.is_some(), "{}", run.state());
         assert!(run.unwind.unwrap().failure.message.contains("m3 was fenced there"));
         // Do what the failure message advises.
         bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
@@ -543,6 +543,6 @@ async fn run_records_promoted_voter() {
     bed.lose_majority().await;
     bed.gate.wait_until_shut().await;
     let row = bed.handle.state().cell("c1").unwrap().probes.last_known.clone().unwrap();
-    let voters: Vec<_> = row.voters.voters().map(|(name, _)| name.as_str()).collect();
+    let voters: Vec<_> = row.quorum_read.voters().map(|(name, _)| name.as_str()).collect();
     assert_eq!(voters, ["m1", "m2"]);
 }

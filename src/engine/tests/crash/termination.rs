@@ -348,7 +348,7 @@ async fn called_playbook_has_own_scope() {
     assert_eq!(run.finished.as_ref().map(|end| end.0), Some(Outcome::Succeeded));
     assert_eq!(count_members_with_leftovers(&bed), 0);
     let (part, own) = (run.step("fix.args").unwrap(), run.step("kept").unwrap());
-    let finalizer = run.entries.iter().find(|(key, _)| key.step.to_string() == "fix.args");
+    let finalizer = run.cleanup_entries.iter().find(|(key, _)| key.step.to_string() == "fix.args");
     assert!(finalizer.is_some_and(|(_, row)| row.at <= own.started_at) && part.order < own.order);
 }
 
@@ -366,7 +366,7 @@ async fn rollback_keeps_original_step_error() {
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(300).await;
     assert_eq!(run.finished.as_ref().map(|end| end.0), Some(Outcome::Undone));
-    let StepStatus::Failed { failure, .. } = &run.step("restore").unwrap().stage else { panic!() };
+    let StepStatus::Failed { failure, .. } = &run.step("restore").unwrap().status else { panic!() };
     assert!(failure.message.contains("injected failure of etcd.restore"), "{}", failure.message);
 }
 

@@ -93,7 +93,7 @@ async fn approval_request_shows_attestations() {
     bed.send_alert(QUORUM_ALERT, &[], true).await;
     let run = bed.wait_for_approval_request().await;
     let until = text::time(bed.read_cluster_state(|state| state.attested["m2"].until).await);
-    let evidence = run.ask.unwrap().1.evidence.join("\n");
+    let evidence = run.approval_request.unwrap().1.evidence.join("\n");
     for word in ["m2 is permanently lost", "ann attested at", "looked at it", until.as_str()] {
         assert!(evidence.contains(word), "no {word} in\n{evidence}");
     }

@@ -38,7 +38,7 @@ async fn unstartable_members_need_attestation() {
     bed.attest("m3", 3600).await.unwrap();
     let rebuilt = async |bed: &EngineHarness| {
         let runs = bed.runs().await;
-        runs.len() == 5 && runs[4].state() == "succeeded" && runs[4].past_return.is_some()
+        runs.len() == 5 && runs[4].state() == "succeeded" && runs[4].point_of_no_return.is_some()
     };
     bed.wait_until(900, "it is rebuilt", rebuilt).await;
 }
@@ -102,7 +102,7 @@ async fn deny_nth_approval_request(bed: &EngineHarness, runs: usize) -> String {
     bed.wait_until(7200, "the next question", asks).await;
     let run = bed.runs().await.swap_remove(runs - 1);
     bed.command(OperatorCommand::Deny(run.id, sample_attribution())).await.unwrap();
-    run.ask.unwrap().1.why().unwrap_or_default()
+    run.approval_request.unwrap().1.why().unwrap_or_default()
 }
 
 /// Covers requirements B15, B16, B17, E21 (tests/README.md).

@@ -89,7 +89,7 @@ async fn window_blocks_point_of_no_return() {
     set_maintenance_windows(&bed, &[(240, 3600)]).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(900).await;
-    assert_eq!((bed.target.effect_count("etcd.restore"), run.past_return), (1, None));
+    assert_eq!((bed.target.effect_count("etcd.restore"), run.point_of_no_return), (1, None));
     assert!(run.finished.unwrap().1.unwrap().message.contains("maintenance window"));
     assert!(bed.target.is_member_running("m1"));
 }

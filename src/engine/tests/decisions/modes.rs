@@ -40,7 +40,7 @@ async fn exited_members_are_started_without_rebuild() {
             (playbook(&run), outcome(&run)),
             ("etcd-start-members", Some(Outcome::Succeeded))
         );
-        assert!(run.ask.is_none(), "it destroys nothing: nobody is asked");
+        assert!(run.approval_request.is_none(), "it destroys nothing: nobody is asked");
         let started = [("host.service.start", "m2"), ("host.service.start", "m3")];
         let started = started.map(|(action, member)| (action.to_owned(), member.to_owned()));
         assert_eq!(bed.target.effects(), started);
@@ -92,7 +92,7 @@ async fn propose_asks_before_first_change() {
     let run = bed.wait_for_approval_request().await;
     bed.advance_secs(60).await;
     assert_eq!(bed.target.effects(), [], "nothing is touched before the yes");
-    let ask = run.ask.as_ref().map(|(_, ask)| ask.clone()).unwrap();
+    let ask = run.approval_request.as_ref().map(|(_, ask)| ask.clone()).unwrap();
     assert!(
         ask.listing.lines.iter().any(|line| line.contains("host.service.start m3")),
         "{ask:#?}"
@@ -157,7 +157,7 @@ async fn only_denial_survives_switch_to_auto() {
         let rests = |run: &Run| run.is_awaiting_approval() || run.finished.is_some();
         bed.wait_until(1500, "another", async |bed| bed.runs().await.get(1).is_some_and(rests))
             .await;
-        let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why());
+        let why = bed.runs().await.remove(1).approval_request.and_then(|(_, ask)| ask.why());
         let denial = "ann denied an earlier request: looked at it";
         assert_eq!(why.as_deref(), is_denied.then_some(denial));
         assert_eq!(bed.target.effect_count("etcd.restore"), usize::from(!is_denied));
@@ -223,7 +223,7 @@ async fn auto_over_budget_requests_approval() {
     bed.target.set_member_state("m1", SimulatedMemberState::Laggard(5));
     bed.send_alert(QUORUM_ALERT, &[], true).await;
     let run = bed.wait_for_approval_request().await;
-    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap();
+    let why = run.approval_request.as_ref().and_then(|(_, ask)| ask.why()).unwrap();
     assert!(why.starts_with("loss_budget: "), "{why}");
     assert!(run.step("save[m1].snapshot").is_some(), "it is prepared");
     assert!(bed.target.is_member_running("m1"), "and serves");
@@ -247,7 +247,7 @@ async fn masked_members_are_not_started() {
     let before = bed.target.effects();
     bed.stop_majority_and_alert().await;
     let run = bed.wait_until_finished_or_parked(300).await;
-    let step = run.step("start[m2].not_masked").unwrap().stage.clone();
+    let step = run.step("start[m2].not_masked").unwrap().status.clone();
     assert!(format!("{step:?}").contains("m2 is masked"), "{step:?}");
     bed.wait_for_decision_reason(60, "permanence").await;
     assert_eq!(bed.target.effects(), before, "nobody was started");
@@ -268,7 +268,7 @@ async fn rebuild_request_names_masked_members() {
     bed.target.set_member_state("m3", SimulatedMemberState::Gone);
     bed.send_alert(QUORUM_ALERT, &[], true).await;
     let run = bed.wait_for_approval_request().await;
-    let evidence = run.ask.as_ref().map(|(_, ask)| ask.evidence.clone()).unwrap();
+    let evidence = run.approval_request.as_ref().map(|(_, ask)| ask.evidence.clone()).unwrap();
     for told in [
         "Masked by an operator or blocked by an earlier run: m2. This run unmasks and starts",
         "approve only if the masks are no longer needed",

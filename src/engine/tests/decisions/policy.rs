@@ -146,7 +146,7 @@ async fn policy_keeps_the_loss_budget() {
     let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
     bed.lose_majority().await;
     bed.target.set_member_state("m1", SimulatedMemberState::Laggard(5));
-    let why = bed.wait_for_approval_request().await.ask.unwrap().1.why().unwrap();
+    let why = bed.wait_for_approval_request().await.approval_request.unwrap().1.why().unwrap();
     assert!(why.starts_with("loss_budget: "), "{why}");
 }
 

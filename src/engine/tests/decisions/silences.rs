@@ -61,7 +61,7 @@ async fn unrelated_silences_hold_nothing() {
 async fn undecidable_silence_asks() {
     for (matchers, reason) in [(Some(r#"{team="db"}"#), "may cover"), (None, "has not answered")] {
         let run = start_outage_with_silence(matchers).await.wait_for_approval_request().await;
-        let why = run.ask.unwrap().1.why().unwrap();
+        let why = run.approval_request.unwrap().1.why().unwrap();
         assert!(why.contains(reason), "{why}");
     }
 }
@@ -130,7 +130,7 @@ async fn unreadable_silences_ask() {
         if triggers == Triggers::Alerts {
             bed.send_alert(QUORUM_ALERT, &[], true).await;
         }
-        let why = bed.wait_for_approval_request().await.ask.unwrap().1.why().unwrap();
+        let why = bed.wait_for_approval_request().await.approval_request.unwrap().1.why().unwrap();
         assert!(why.contains("its silences cannot be read (HTTP 500)"), "{why}");
     }
 }
@@ -163,7 +163,7 @@ async fn silenced_name_holds_only_its_own_fault() {
             assert!(run.is_none());
             assert_eq!(bed.decision_reason("etcd-no-space").await, "silenced");
         } else {
-            assert_eq!(run.unwrap().ask.as_ref().unwrap().1.why(), None, "{fires}");
+            assert_eq!(run.unwrap().approval_request.as_ref().unwrap().1.why(), None, "{fires}");
         }
     }
 }
@@ -183,7 +183,7 @@ async fn silenced_no_leader_alert_holds_no_stopped_member() {
 async fn undecidable_name_asks_and_is_named() {
     let silence = r#"{alertname="etcdMembersDown"}"#;
     let run = start_outage_with_silence(Some(silence)).await.wait_for_approval_request().await;
-    let why = run.ask.unwrap().1.why().unwrap();
+    let why = run.approval_request.unwrap().1.why().unwrap();
     assert!(why.contains(&format!("The silence {silence} in Alertmanager may cover")), "{why}");
 }
 

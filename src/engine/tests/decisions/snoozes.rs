@@ -112,7 +112,7 @@ async fn one_retry_requests_the_repairs_of_a_dead_zone() {
     bed.advance_secs(1200).await;
     assert_eq!(bed.target.effects(), []);
     for run in bed.runs().await {
-        let why = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap();
+        let why = run.approval_request.as_ref().and_then(|(_, ask)| ask.why()).unwrap();
         assert!(why.contains("4 of 4 nodes in zone rack"), "{why}");
         bed.approve(&run, None).await.unwrap();
     }

@@ -461,9 +461,9 @@ impl EngineHarness {
             let mut steps: Vec<_> = run.steps.iter().collect();
             steps.sort_by_key(|(_, row)| row.order);
             for (path, row) in steps {
-                println!("  {path} {:?} {:?}", row.args, row.stage);
+                println!("  {path} {:?} {:?}", row.args, row.status);
             }
-            run.entries.iter().for_each(|(key, row)| println!("  {key:?} {:?}", row.stage));
+            run.cleanup_entries.iter().for_each(|(key, row)| println!("  {key:?} {:?}", row.status));
         }
     }
 

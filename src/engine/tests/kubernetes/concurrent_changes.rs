@@ -115,7 +115,7 @@ async fn approval_covers_only_shown_risks() {
     bed.advance_secs(30).await;
     start_manual_run_with(&bed, "node-replace", &[("node", "n3")], &[]).await.unwrap();
     let run = bed.wait_for_approval_request().await;
-    assert!(run.ask.as_ref().is_some_and(|(_, ask)| ask.why().is_some()));
+    assert!(run.approval_request.as_ref().is_some_and(|(_, ask)| ask.why().is_some()));
     bed.approve(&run, None).await.unwrap();
     bed.target.wait_for_hung_call().await;
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
@@ -134,7 +134,7 @@ async fn approval_waives_the_objection_that_it_showed() {
     start_manual_run_with(&bed, "node-restart-kubelet", &[("node", "n3")], &[]).await.unwrap();
     let run = bed.wait_for_approval_request().await;
     let needed = NodeObjection::NeededVoters { needed: vec!["m3".into()], staying: 1, voters: 3 };
-    assert_eq!(run.ask.as_ref().unwrap().1.objections, [needed]);
+    assert_eq!(run.approval_request.as_ref().unwrap().1.objections, [needed]);
     bed.approve(&run, None).await.unwrap();
     assert_eq!(wait_for_run_outcome(&bed, 0).await, (Outcome::Succeeded, String::new()));
 }

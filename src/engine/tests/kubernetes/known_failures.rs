@@ -217,7 +217,7 @@ async fn crashed_repair_can_be_abandoned() {
         bed.first_incident_outcome().await.is_some()
     })
     .await;
-    assert!(bed.read_cluster_state(|state| state.open_run().is_none()).await);
+    assert!(bed.read_cluster_state(|state| state.most_important_open_run().is_none()).await);
 }
 
 /// Covers requirements C18, C(e) (tests/README.md).

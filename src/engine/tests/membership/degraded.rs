@@ -117,7 +117,7 @@ async fn two_lost_members_are_replaced_together() {
     let bed = lose_two_of_five(SimulatedMemberState::Gone).await;
     let run = alert_and_finish_run(&bed).await;
     assert_eq!(playbook_and_outcome(&run), ("etcd-replace-member", Some(Outcome::Succeeded)));
-    assert_eq!(run.plan.destroyed, ["m4".into(), "m5".into()]);
+    assert_eq!(run.plan.members_at_risk, ["m4".into(), "m5".into()]);
     assert_eq!(bed.target.effect_count("etcd.member_remove"), 2);
     assert_eq!(bed.target.voters().len(), 5);
 }
@@ -137,7 +137,7 @@ async fn largest_minority_is_replaced_together() {
     bed.advance_secs(60).await;
     let run = alert_and_finish_run(&bed).await;
     assert_eq!(playbook_and_outcome(&run), ("etcd-replace-member", Some(Outcome::Succeeded)));
-    assert_eq!(run.plan.destroyed, ["m2".into(), "m5".into(), "m7".into()]);
+    assert_eq!(run.plan.members_at_risk, ["m2".into(), "m5".into(), "m7".into()]);
     assert_eq!(bed.target.effect_count("etcd.member_remove"), 3);
     assert_eq!(bed.target.voters().len(), 7);
 }
@@ -166,7 +166,7 @@ async fn attested_member_does_not_block_replacement() {
     bed.attest("m4", 36_000).await.unwrap();
     let run = alert_and_finish_run(&bed).await;
     assert_eq!(playbook_and_outcome(&run), ("etcd-replace-member", Some(Outcome::Succeeded)));
-    assert_eq!(run.plan.destroyed, ["m5".into(), "m4".into()]);
+    assert_eq!(run.plan.members_at_risk, ["m5".into(), "m4".into()]);
     let voters = bed.target.voters();
     assert!(voters.len() == 4 && !voters.contains(&"m4".into()), "{voters:?}");
 }

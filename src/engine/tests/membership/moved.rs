@@ -123,7 +123,7 @@ async fn denial_or_further_loss_prevents_move() {
         move_m3_in_inventory(&bed, "m3").await;
         bed.attest(OLD_M3_PEER_URL, 36_000).await.unwrap();
         let run = bed.wait_for_approval_request().await;
-        assert_eq!(run.plan.destroyed, [OLD_M3_PEER_URL.into()]);
+        assert_eq!(run.plan.members_at_risk, [OLD_M3_PEER_URL.into()]);
         if one_more {
             bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
             bed.advance_secs(1).await;
@@ -132,7 +132,7 @@ async fn denial_or_further_loss_prevents_move() {
             bed.command(OperatorCommand::Deny(run.id, sample_attribution())).await.unwrap();
         }
         let (run, _) = wait_for_run_end(&bed).await;
-        assert_eq!(run.past_return, None);
+        assert_eq!(run.point_of_no_return, None);
         assert_eq!(bed.target.effect_count("etcd.member_remove"), 0);
         assert!(!bed.target.has_leftover_changes("m3") && !bed.target.is_member_running("m3"));
     }

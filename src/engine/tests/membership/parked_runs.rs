@@ -27,7 +27,7 @@ async fn lose_quorum_while_parked() -> EngineHarness {
     bed.target.set_member_state("m3", SimulatedMemberState::Gone);
     bed.send_alert("etcdMembersDown", &[], true).await;
     let run = bed.wait_until_finished_or_parked(1800).await;
-    assert!(run.parked.is_some() && run.past_return.is_some(), "{run:?}");
+    assert!(run.parked.is_some() && run.point_of_no_return.is_some(), "{run:?}");
     bed.target.clear_action_faults(ADD_LEARNER_ACTION);
     bed.target.set_member_state("m2", SimulatedMemberState::Gone);
     bed.send_alert(QUORUM_ALERT, &[], true).await;
@@ -206,5 +206,5 @@ async fn learner_is_recorded_before_start() {
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     bed.advance_secs(20).await;
     let row = bed.handle.state().cell("c1").unwrap().probes.last_known.clone();
-    assert!(row.unwrap().voters.members["m3"].learner);
+    assert!(row.unwrap().quorum_read.members["m3"].learner);
 }

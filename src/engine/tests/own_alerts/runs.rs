@@ -14,7 +14,7 @@ async fn request_shows_evidence_and_survives_restart() {
     bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
     let bed = bed.crash_and_restart().await;
     let run = bed.wait_for_approval_request().await;
-    let gist = run.ask.clone().unwrap().1.summary.unwrap();
+    let gist = run.approval_request.clone().unwrap().1.summary.unwrap();
     assert!(gist.subject.unwrap().starts_with("host h-m1 in c1"));
     assert!(gist.alerts[0].contains("DiskFull") && gist.verdict.is_empty());
     assert!(
@@ -59,7 +59,7 @@ async fn failures_are_undone_and_limited() {
     }
     let runs = bed.runs().await;
     assert_eq!((runs.len(), bed.target.effect_count("http.request")), (3, 3));
-    assert_eq!(runs[0].entries.values().next().unwrap().args["url"], "http://api/undo/%2Fvar");
+    assert_eq!(runs[0].cleanup_entries.values().next().unwrap().args["url"], "http://api/undo/%2Fvar");
 }
 
 async fn wait_for_playbook_start(bed: &EngineHarness, playbook: &str) {

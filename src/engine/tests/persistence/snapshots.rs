@@ -31,7 +31,7 @@ async fn stream_head(bed: &EngineHarness) -> StreamHead {
 
 fn replay_entries(mut state: ClusterState, entries: &[Entry]) -> ClusterState {
     for entry in entries {
-        state.next = entry.n;
+        state.next_position = entry.n;
         let record = Record::decode(&entry.kind, entry.ver, &entry.body).unwrap();
         state.apply(&record, entry.at).unwrap();
     }
@@ -91,10 +91,10 @@ async fn snapshot_plus_tail_equals_full_replay() {
         let snapshot = Snapshot::decode(&bytes).unwrap();
         assert_eq!(snapshot.at, at);
         let mut open = before.to_vec();
-        open.retain(|entry| snapshot.open.contains(&entry.n));
-        assert_eq!(open.len(), snapshot.open.len());
+        open.retain(|entry| snapshot.replay_positions.contains(&entry.n));
+        assert_eq!(open.len(), snapshot.replay_positions.len());
         let open = replay_entries(ClusterState::default(), &open);
-        let restored = snapshot.restore(open, state.next);
+        let restored = snapshot.restore(open, state.next_position);
         assert_eq!(summarize_finished(restored.clone()), summarize_finished(state), "{cut}");
         assert_eq!(summarize_finished(replay_entries(restored, tail)), whole, "{cut}");
     }
@@ -164,7 +164,7 @@ async fn open_run_survives_snapshots_and_kills() {
     let mut bed = bed;
     for _ in 0..3 {
         let state = bed.read_cluster_state(ClusterState::clone).await;
-        let n = state.next;
+        let n = state.next_position;
         let snapshot = Snapshot::capture(&state, bed.now()).encode().unwrap();
         bed.store.compact(&c1_stream(), n, Fence(u64::MAX), snapshot).await.unwrap();
         bed = bed.crash_and_restart().await;

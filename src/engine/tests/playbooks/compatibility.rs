@@ -29,7 +29,7 @@ async fn assert_rebuilds(setup: HarnessConfig) {
     let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
     bed.lose_majority().await;
     let run = bed.wait_for_approval_request().await;
-    let (_, request) = run.ask.as_ref().unwrap();
+    let (_, request) = run.approval_request.as_ref().unwrap();
     assert_eq!(
         request.show,
         [ApprovalSection::Evidence, ApprovalSection::Loss, ApprovalSection::Commands]

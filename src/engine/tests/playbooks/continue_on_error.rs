@@ -266,5 +266,5 @@ async fn rollback_keeps_earlier_failure_time() {
         .wait_until_finished_or_parked(900)
         .await;
     let (failed, waited) = (run.step("a").unwrap(), run.step("w").unwrap());
-    assert!(failed.asked && failed.at < waited.at, "{failed:?}");
+    assert!(failed.checked_in_rollback && failed.at < waited.at, "{failed:?}");
 }

@@ -121,7 +121,7 @@ async fn later_pause_is_not_overridden() {
     bed.approve(&asking, None).await.unwrap_err();
     let ended = bed.wait_until_finished_or_parked(900).await;
     assert_ne!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
-    assert!(ended.past_return.is_none() && bed.target.is_member_running("m1"));
+    assert!(ended.point_of_no_return.is_none() && bed.target.is_member_running("m1"));
 }
 
 /// A forced cluster keeps the old cluster ID, so two clusters could not be told apart. The run must refuse while the
@@ -147,7 +147,7 @@ async fn force_refuses_if_majority_may_return() {
         let why = failure.unwrap().message;
         assert_eq!(outcome, Outcome::Undone, "{state:?}");
         assert!(why.contains("a second cluster") && why.contains("etcd-rebuild-hosts"), "{why}");
-        assert!(ended.past_return.is_none() && bed.target.is_member_running("m1"));
+        assert!(ended.point_of_no_return.is_none() && bed.target.is_member_running("m1"));
     }
 }
 
@@ -188,7 +188,7 @@ async fn forced_laggard_is_accepted_after_abandon() {
     ));
     let (bed, run) = force_from_lagging_survivor(target).await;
     assert!(
-        run.parked.is_some() && run.past_return.is_some() && bed.target.is_member_running("m1")
+        run.parked.is_some() && run.point_of_no_return.is_some() && bed.target.is_member_running("m1")
     );
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.advance_secs(60).await;
@@ -221,7 +221,7 @@ async fn force_refuses_survivor_with_force_flag() {
     let why = failure.unwrap().message;
     assert_eq!(outcome, Outcome::Undone);
     assert!(why.contains("last seen healthy") && why.contains("etcd-rebuild-hosts"), "{why}");
-    assert!(ended.ask.is_none() && ended.past_return.is_none());
+    assert!(ended.approval_request.is_none() && ended.point_of_no_return.is_none());
 }
 
 /// A returning old member must be reported although it has the current cluster ID. Only its member ID, which the

@@ -73,7 +73,7 @@ async fn restart_keeps_attempt_count() {
     let calls = bed.target.calls();
     let count = |action: &str| calls.iter().filter(|(name, _)| name == action).count();
     assert_eq!((count("http.request"), count("prometheus.query")), (1, 4));
-    let StepStatus::Failed { failure, .. } = &run.step("poll").unwrap().stage else {
+    let StepStatus::Failed { failure, .. } = &run.step("poll").unwrap().status else {
         panic!("{run:?}")
     };
     assert_eq!(failure.kind, ErrorKind::Timeout);

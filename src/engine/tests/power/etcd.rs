@@ -75,7 +75,7 @@ async fn cycle_request_omits_hosts_that_are_off() {
     bed.target.set_machine_state("m3", SimulatedMachineState::Off);
     approve_and_wait_for_end(&bed, "etcd-power-on").await;
     let run = wait_for_request(&bed, "etcd-power-cycle").await;
-    let why = run.ask.unwrap().1.why().unwrap();
+    let why = run.approval_request.unwrap().1.why().unwrap();
     assert!(why.contains("h-m2") && !why.contains("h-m3"), "{why}");
 }
 
@@ -111,6 +111,6 @@ async fn rebuild_refuses_attested_host_that_stays_on() {
     let data = bed.target.cluster_id_and_revision("m1");
     let run = approve_and_wait_for_end(&bed, "etcd-rebuild-hosts").await;
     assert_failed_with(&run, "does not report it as off");
-    assert_eq!(run.past_return, None);
+    assert_eq!(run.point_of_no_return, None);
     assert_eq!(bed.target.cluster_id_and_revision("m1"), data);
 }

@@ -88,7 +88,7 @@ fn assert_failed_with(run: &Run, text: &str) {
 
 #[track_caller]
 fn assert_request_says(run: &Run, text: &str) {
-    let why = run.ask.as_ref().and_then(|(_, request)| request.why());
+    let why = run.approval_request.as_ref().and_then(|(_, request)| request.why());
     assert!(why.as_ref().is_some_and(|why| why.contains(text)), "{why:?}");
 }
 

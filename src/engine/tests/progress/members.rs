@@ -86,7 +86,7 @@ async fn one_clean_stop_holds_back_every_start() {
         kill(&bed, &["m2"]);
         bed.target.stop_member_cleanly("m3");
         let run = wait_for_request(&bed, START).await;
-        let why = run.ask.clone().unwrap().1.why().unwrap();
+        let why = run.approval_request.clone().unwrap().1.why().unwrap();
         assert!(why.contains("Someone has stopped m3 cleanly"), "{why}");
         bed.advance_secs(3600).await;
         assert_eq!(bed.target.effect_count("host.service.start"), 0);
@@ -118,7 +118,7 @@ async fn policy_starts_cleanly_stopped_members_once() {
     bed.advance_secs(120).await;
     stop();
     let run = wait_for_request(&bed, START).await;
-    let why = run.ask.clone().unwrap().1.why().unwrap();
+    let why = run.approval_request.clone().unwrap().1.why().unwrap();
     assert!(why.contains("someone has stopped"), "{why}");
     assert!(!bed.target.is_member_running("m2") && !bed.target.is_member_running("m3"));
     bed.approve(&run, None).await.unwrap();
@@ -132,7 +132,7 @@ async fn damaged_member_is_replaced_after_approval() {
     kill(&bed, &["m3"]);
     let run = wait_for_request(&bed, "etcd-replace-member").await;
     assert_eq!(runs_of(&bed, START).len(), 1);
-    let evidence = run.ask.clone().unwrap().1.evidence.join("\n");
+    let evidence = run.approval_request.clone().unwrap().1.evidence.join("\n");
     assert!(
         evidence.contains("m3 cannot start") && evidence.contains("crc mismatch"),
         "{evidence}"

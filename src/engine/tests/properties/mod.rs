@@ -226,9 +226,9 @@ impl RepairSimulation {
                     && target.voters().len() == 2
             }
             Some(Outcome::Undone) => {
-                run.past_return.is_none() && member_states(&self.bed.target) == self.before
+                run.point_of_no_return.is_none() && member_states(&self.bed.target) == self.before
             }
-            Some(Outcome::Failed) => run.past_return.is_none() && undo_is_broken(run),
+            Some(Outcome::Failed) => run.point_of_no_return.is_none() && undo_is_broken(run),
             _ => false,
         };
         let mut left = self.bed.target.node_restrictions();
@@ -322,8 +322,8 @@ fn has_called_irreversible_action(run: &Run) -> bool {
 }
 
 fn undo_is_broken(run: &Run) -> bool {
-    let mut entries = run.entries.iter();
-    entries.any(|(key, row)| key.list == CleanupList::Undo && row.stage.is_broken())
+    let mut entries = run.cleanup_entries.iter();
+    entries.any(|(key, row)| key.list == CleanupList::Undo && row.status.is_doubted_or_permanently_failed())
 }
 
 fn outcome(run: &Run) -> Option<Outcome> {

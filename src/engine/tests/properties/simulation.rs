@@ -42,7 +42,7 @@ async fn check_invariants(
         .read_cluster_state(|state| {
             let open = state.runs.values().filter(|run| run.finished.is_none()).count();
             let attempts = state.ledgers.values().map(Ledger::total_attempts).sum();
-            let past = state.runs.values().filter(|run| run.past_return.is_some());
+            let past = state.runs.values().filter(|run| run.point_of_no_return.is_some());
             let mute = state.incidents.values().filter_map(|incident| incident.decision.as_ref());
             let mute = mute.filter(|s| s.reason.is_none() && s.action != "run").count();
             (open, attempts, past.map(|run| run.id).collect::<Vec<_>>(), mute)

@@ -32,7 +32,7 @@ async fn abandon_parked_rebuild_on(target: FakeTarget) -> (EngineHarness, Run) {
     bed.advance_secs(30).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(1200).await;
-    assert!(run.parked.is_some() && run.past_return.is_some());
+    assert!(run.parked.is_some() && run.point_of_no_return.is_some());
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     bed.advance_secs(30).await;
@@ -134,7 +134,7 @@ async fn abandoned_cleanup_is_listed_as_leftover() {
     bed.advance_secs(30).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(3600).await;
-    assert!(run.parked.is_some() && run.past_return.is_some(), "{:?}", run.finished);
+    assert!(run.parked.is_some() && run.point_of_no_return.is_some(), "{:?}", run.finished);
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     let shown = run_view(&bed, &run).leftovers;

@@ -34,7 +34,7 @@ fn outcome(run: &Run) -> Option<Outcome> {
 async fn approval_needs_matching_digest() {
     let (bed, run) = start_until_approval_request(three_member_cluster()).await;
     assert_eq!(bed.target.effect_count("host.service.stop"), 0, "nothing is fenced before the yes");
-    let digest = run.ask.as_ref().map(|(_, ask)| ask.digest.clone());
+    let digest = run.approval_request.as_ref().map(|(_, ask)| ask.digest.clone());
     let yes = |digest| OperatorCommand::Approve {
         run: run.id,
         attribution: sample_attribution(),
@@ -187,7 +187,7 @@ async fn pause_rolls_back_run_before_or_after_its_approval() {
         let run = bed.wait_until_finished_or_parked(300).await;
         assert!(matches!(outcome(&run), Some(Outcome::Undone | Outcome::Cancelled)), "{run:?}");
         assert_eq!(run.approval.is_some(), is_approved);
-        assert!(run.past_return.is_none() && bed.target.is_member_running("m1"));
+        assert!(run.point_of_no_return.is_none() && bed.target.is_member_running("m1"));
     }
 }
 
@@ -291,7 +291,7 @@ async fn each_resume_restarts_failing_join() {
 /// the request must explain what happens if they are still running.
 async fn approve_with_unreachable_members(bed: &EngineHarness, members: &[&str]) {
     let run = bed.wait_for_approval_request().await;
-    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap_or_default();
+    let why = run.approval_request.as_ref().and_then(|(_, ask)| ask.why()).unwrap_or_default();
     for told in members.iter().chain(&["two clusters", "revision 100"]) {
         assert!(why.contains(told), "{told} is not told: {why}");
     }
@@ -490,7 +490,7 @@ async fn resume_retries_failed_irreversible_start() {
             bed.approve(&run, None).await.unwrap();
         }
         let run = bed.wait_until_finished_or_parked(900).await;
-        assert!(run.parked.is_some() && run.past_return.is_some());
+        assert!(run.parked.is_some() && run.point_of_no_return.is_some());
         let bed = bed.crash_with_downtime(1200).await;
         bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
         bed.wait_until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;

@@ -58,7 +58,7 @@ async fn commits_until_member_start() -> usize {
 async fn has_started_after(commits: usize) -> bool {
     let bed = rebuild_until_commit(commits, true).await.crash_and_restart().await;
     let runs = bed.runs().await;
-    let has_started = runs[0].past_return.is_some();
+    let has_started = runs[0].point_of_no_return.is_some();
     assert!(has_started || runs[0].finished.is_none(), "the start was never journalled");
     has_started
 }
@@ -88,7 +88,7 @@ async fn effective_start_is_never_rolled_back() {
     let parked = run.parked.expect("a person must look");
     assert!(parked.why.contains("WAL may have changed"), "{}", parked.why);
     assert!(parked.why.contains("the step is repeated"), "{}", parked.why);
-    assert!(run.past_return.is_some());
+    assert!(run.point_of_no_return.is_some());
     bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded), "nobody else starts it");
@@ -194,7 +194,7 @@ async fn delayed_start_runs_after_fresh_probe() {
     let started = async |bed: &EngineHarness| bed.target.effect_count("host.service.start") > calls;
     bed.wait_until(300, "it is started", started).await;
     assert_eq!(member_start_step(&bed).await.attempts, 2, "the first try never began");
-    assert!(bed.runs().await[0].past_return.is_some());
+    assert!(bed.runs().await[0].point_of_no_return.is_some());
 }
 
 /// An action that timed out but could not be stopped is neither retried nor rolled back.

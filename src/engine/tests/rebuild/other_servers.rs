@@ -42,7 +42,7 @@ async fn only_one_server_rebuilds() {
     let rebuilt = async |bed: &EngineHarness| {
         let runs = bed.runs().await;
         assert!(runs.iter().all(|run| run.parked.is_none()), "{runs:#?}");
-        runs.iter().filter(|run| run.past_return.is_some()).count()
+        runs.iter().filter(|run| run.point_of_no_return.is_some()).count()
     };
     assert_eq!(rebuilt(&one).await + rebuilt(&other).await, 1);
     let (winner, waited) = if rebuilt(&one).await == 1 { (one, other) } else { (other, one) };

@@ -118,7 +118,7 @@ async fn clean_survives_kill_but_not_refusal() {
     let run = run_rejoin(&bed).await;
     bed.command(OperatorCommand::Clean(run, sample_attribution())).await.unwrap();
     bed.advance_secs(600).await;
-    assert!(retained_data(&bed, run).await.stopped.unwrap().1.starts_with("m3: "));
+    assert!(retained_data(&bed, run).await.removal_stopped.unwrap().1.starts_with("m3: "));
 
     let killed = async |bed: EngineHarness, state| {
         bed.gate.shut_after_commits(1, true);
@@ -136,7 +136,7 @@ async fn clean_survives_kill_but_not_refusal() {
         bed
     };
     let bed = killed(bed, SimulatedMemberState::Stopped).await;
-    assert!(retained_data(&bed, run).await.stopped.unwrap().1.contains("healthy voter"));
+    assert!(retained_data(&bed, run).await.removal_stopped.unwrap().1.contains("healthy voter"));
     assert_eq!(bed.target.effect_count("clean"), 0);
     let bed = killed(bed, SimulatedMemberState::Up).await;
     assert_eq!(
@@ -162,7 +162,7 @@ async fn keep_limit_removes_oldest_after_commit() {
     bed.advance_secs(600).await;
     let gone = bed.target.effects().into_iter().filter(|(what, _)| what == "clean");
     assert_eq!(gone.map(|(_, of)| of).collect::<Vec<_>>(), [format!("{first}/m3")]);
-    assert_eq!(retained_data(&bed, first).await.ordered.unwrap().0, "backups.keep");
+    assert_eq!(retained_data(&bed, first).await.removal_request.unwrap().0, "backups.keep");
     assert!(retained_data(&bed, second).await.has_remaining_files());
 }
 

@@ -161,7 +161,7 @@ async fn failed_undo_keeps_member_stopped() {
     let before = bed.target.cluster_id_and_revision("m1");
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(600).await;
-    assert_eq!((run.state(), run.past_return.clone()), ("parked", None), "{run:?}");
+    assert_eq!((run.state(), run.point_of_no_return.clone()), ("parked", None), "{run:?}");
     assert!(!bed.target.is_member_running("m1"), "it does not serve what was restored");
     let why = run.parked.as_ref().expect("parked").why.clone();
     assert!(why.contains("cleaning up after step"), "{why}");
@@ -230,7 +230,7 @@ async fn each_request_needs_its_own_approval() {
         let runs = bed.runs().await;
         runs.first().is_some_and(|run| {
             run.is_awaiting_approval()
-                && run.ask.as_ref().is_some_and(|(step, _)| step.to_string() == "ask")
+                && run.approval_request.as_ref().is_some_and(|(step, _)| step.to_string() == "ask")
         })
     })
     .await;

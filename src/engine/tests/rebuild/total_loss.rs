@@ -94,7 +94,7 @@ async fn restore_reports_remaining_data_and_loss() {
     ])
     .await;
     let run = request_restore(&bed).await;
-    let request = format!("{:?}", run.ask);
+    let request = format!("{:?}", run.approval_request);
     assert!(request.contains("m3 may still have newer data"), "{request}");
     assert!(!request.contains("No backup was downloaded"), "{request}");
     assert!(was_called(&bed, "etcd.download_backup", "m1"));
@@ -144,7 +144,7 @@ async fn returning_member_stops_an_approved_restore() {
     let (run, data) = (request_restore(&bed).await, bed.target.cluster_id_and_revision("m3"));
     bed.target.set_member_state("m3", SimulatedMemberState::Up);
     bed.approve(&run, None).await.unwrap();
-    assert!(bed.wait_until_finished_or_parked(900).await.past_return.is_none());
+    assert!(bed.wait_until_finished_or_parked(900).await.point_of_no_return.is_none());
     assert!(!was_called(&bed, "host.service.stop", "m3"));
     assert_eq!(bed.target.cluster_id_and_revision("m3"), data);
 }

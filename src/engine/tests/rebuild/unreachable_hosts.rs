@@ -47,7 +47,7 @@ async fn replace_m3_until_removal(fault: Option<Fault>) -> EngineHarness {
     bed.target.set_member_state("m3", SimulatedMemberState::Gone);
     bed.send_alert("etcdMembersDown", &[], true).await;
     let is_past = async |bed: &EngineHarness| {
-        bed.runs().await.first().is_some_and(|run| run.past_return.is_some())
+        bed.runs().await.first().is_some_and(|run| run.point_of_no_return.is_some())
     };
     bed.wait_until(900, "m3 is taken out", is_past).await;
     match fault {
@@ -308,7 +308,7 @@ async fn attesting_survivor_ends_rollback_wait() {
     let told = bed.attest("m1", 3600).await.unwrap().text;
     assert!(told.contains("the best survivor that the current run has read"), "{told}");
     let run = bed.wait_until_finished_or_parked(300).await;
-    let tries = run.entries.values().map(StepRun::next_attempt_number).max();
+    let tries = run.cleanup_entries.values().map(StepRun::next_attempt_number).max();
     assert!(is_parked(&run) && tries < Some(10), "{tries:?}: {:?}", run.parked);
     let has_word = async |bed: &EngineHarness| {
         let word = bed.handle.read(|all| all.cell("c1").unwrap().state.attested.contains_key("m1"));
@@ -329,7 +329,7 @@ async fn irreversible_step_is_never_retried_automatically() {
     let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(800).await;
-    assert!(is_parked(&run) && run.past_return.is_some(), "{run:?}");
+    assert!(is_parked(&run) && run.point_of_no_return.is_some(), "{run:?}");
 }
 
 /// A probe misses a host just when a `foreach` evaluates its list. The run must probe again, and roll back only if the

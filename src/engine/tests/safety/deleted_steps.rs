@@ -41,7 +41,7 @@ async fn refused_step_deletions(is_selected: impl Fn(&str) -> bool) -> Vec<Strin
         bed.send_alert(QUORUM_ALERT, &[], true).await;
         bed.advance_secs(600).await;
         let run = bed.runs().await.into_iter().next();
-        if run.as_ref().is_some_and(|run| run.past_return.is_some()) {
+        if run.as_ref().is_some_and(|run| run.point_of_no_return.is_some()) {
             let mut members =
                 FIVE_MEMBERS.iter().filter_map(|member| bed.target.cluster_id_and_revision(member));
             assert!(members.all(|data| data.0 != old.0 && data.1 >= old.1), "without {name}");

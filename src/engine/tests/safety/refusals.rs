@@ -104,7 +104,7 @@ async fn assert_refused_by(check: Check, bed: &EngineHarness) -> Run {
 
 async fn assert_rolled_back(check: Check, bed: &EngineHarness) {
     let run = assert_refused_by(check, bed).await;
-    assert!(run.past_return.is_none() && run.finished.is_some(), "{}", run.state());
+    assert!(run.point_of_no_return.is_none() && run.finished.is_some(), "{}", run.state());
     assert!(bed.target.is_member_running("m1"));
 }
 

@@ -22,7 +22,7 @@ async fn start_alerted(target: FakeTarget, setup: HarnessConfig) -> EngineHarnes
 }
 
 fn reason_for_asking(run: &Run) -> String {
-    run.ask.as_ref().unwrap().1.why().unwrap_or_default()
+    run.approval_request.as_ref().unwrap().1.why().unwrap_or_default()
 }
 
 fn failure_message(run: Run) -> String {
@@ -43,7 +43,7 @@ async fn unknown_free_space_always_asks() {
     let setup = HarnessConfig { on_pods: true, ..unattended(RESPONSE) };
     let bed = start_alerted(fragmented_cluster(), setup).await;
     let run = bed.wait_for_approval_request().await;
-    assert!(reason_for_asking(&run).contains("free space"), "{:?}", run.ask);
+    assert!(reason_for_asking(&run).contains("free space"), "{:?}", run.approval_request);
     assert_eq!(bed.target.effects(), []);
     bed.approve(&run, None).await.unwrap();
     assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
@@ -75,7 +75,7 @@ async fn two_voters_always_ask() {
     let setup = HarnessConfig { members: vec!["m1", "m2"], ..unattended(RESPONSE) };
     let bed = start_alerted(nearly_full(target, QuotaFullCause::Pages), setup).await;
     let run = bed.wait_for_approval_request().await;
-    assert!(reason_for_asking(&run).contains("fewer than three voters"), "{:?}", run.ask);
+    assert!(reason_for_asking(&run).contains("fewer than three voters"), "{:?}", run.approval_request);
 }
 
 #[tokio::test(start_paused = true)]

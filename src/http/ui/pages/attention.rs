@@ -176,7 +176,7 @@ impl Task<'_> {
             (None, Some(_)) => format!("{} A repair is in progress.", problem.summary),
             (None, None) => {
                 let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
-                let call = incident.and_then(|it| Some(it.operator_call.as_ref()?.text.clone()));
+                let call = incident.and_then(|it| Some(it.open_ask_or_escalation.as_ref()?.text.clone()));
                 let decision = || Some(IncidentView::summary(cell, incident?).decision?.text);
                 format!("{} {}", problem.summary, call.or_else(decision).unwrap_or_default())
             }
@@ -192,7 +192,7 @@ impl Task<'_> {
                         " " span.muted { (relative_time(waiting.map_or(problem.since, |run| run.at), now)) }
                     }
                     @if let Some(run) = waiting {
-                        @let ask = run.ask.as_ref().filter(|_| run.is_awaiting_approval());
+                        @let ask = run.approval_request.as_ref().filter(|_| run.is_awaiting_approval());
                         @if let Some((_, ask)) = ask.filter(|_| !cell.is_request_renewable(run, now)) {
                             " " (countdown(ask.until, now))
                         }

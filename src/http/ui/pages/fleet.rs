@@ -215,7 +215,7 @@ fn cluster_row(
             @if nodes > 0 { div { (view.node_counts.get("ready").unwrap_or(&0)) " of " (nodes) " nodes" } }
         },
         html! {
-            @if let Some(run) = cell.state.open_run() {
+            @if let Some(run) = cell.state.most_important_open_run() {
                 (link("runs", run.id, run.plan.playbook.as_str()))
             } @else if let Some(incident) = incident.map(|it| cell.open_cause_of(it).unwrap_or(it)) {
                 (link("incidents", incident.id, incident.subject.response.as_str()))

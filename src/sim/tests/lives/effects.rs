@@ -139,7 +139,7 @@ impl FaultSimulation {
                 } else {
                     look::probe_cluster(world, now)
                 };
-                let tools = wanted.tools.then(|| Ok(look::installed_tools(world)));
+                let tools = wanted.check_tools.then(|| Ok(look::installed_tools(world)));
                 let (is_shallow, prometheus_max) = (wanted.is_shallow, None);
                 let looked = EtcdProbeResult { began, evidence, is_shallow, prometheus_max, tools };
                 (Input::Looked(Box::new(looked)), wrong)

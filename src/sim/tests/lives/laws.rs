@@ -138,17 +138,17 @@ impl InvariantChecker {
         let run = run.ok_or_else(|| format!("{what}: no run is known"))?;
         let standing = match &wanted.key.place {
             CallSite::Step(path) => run.steps.get(path),
-            CallSite::Entry(key) => run.entries.get(key),
+            CallSite::Entry(key) => run.cleanup_entries.get(key),
             CallSite::Reading(..) if spec.is_some_and(|spec| !spec.changes.affects_cluster()) => {
                 return Ok(());
             }
             CallSite::Reading(..) => None,
         };
         let standing = standing.ok_or_else(|| format!("{what}: begun without its record"))?;
-        if standing.stage != StepStatus::Started {
-            return Err(format!("{what}: begun although it stands at {:?}", standing.stage));
+        if standing.status != StepStatus::Started {
+            return Err(format!("{what}: begun although it stands at {:?}", standing.status));
         }
-        if is_undo(&wanted.key.place) && run.past_return.is_some() {
+        if is_undo(&wanted.key.place) && run.point_of_no_return.is_some() {
             return Err(format!("{what}: taken back behind the point of no return"));
         }
         // A step that starts over after an operator's `resume` counts as a different call.
@@ -190,7 +190,7 @@ impl InvariantChecker {
                     // Exempt a run that was already past its point of no return from the check against repairing a
                     // healthy cluster. When it retries a step, it may have made the cluster healthy itself.
                     let known = before.and_then(|before| before.runs.get(&record.run));
-                    let was_past = known.is_some_and(|run| run.past_return.is_some());
+                    let was_past = known.is_some_and(|run| run.point_of_no_return.is_some());
                     check_run_event(run, &record.event, is_seen_well && !was_past, report)?;
                 }
                 Record::Incident(record) => check_incident_event(&record.event, report)?,
@@ -232,7 +232,7 @@ fn check_run_event(
     is_seen_well: bool,
     report: &mut Report,
 ) -> Result<(), String> {
-    let is_past = run.is_some_and(|run| run.past_return.is_some());
+    let is_past = run.is_some_and(|run| run.point_of_no_return.is_some());
     match event {
         RunEvent::RunStarted { .. } if is_seen_well => {
             return Err("a run begins on a cluster that is well".into());

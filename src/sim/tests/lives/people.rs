@@ -106,7 +106,7 @@ impl FaultSimulation {
             .losses
             .keys()
             .map(|loss| OperatorCommand::Ack(*loss, operator_attribution()));
-        match (kind, cell.state.open_run()) {
+        match (kind, cell.state.most_important_open_run()) {
             (0..=3, Some(run)) if run.parked.is_some() && yes => {
                 vec![OperatorCommand::Resume(run.id, operator_attribution())]
             }
@@ -177,7 +177,7 @@ impl FaultSimulation {
                 });
             }
         }
-        if cell.state.open_run().is_some() {
+        if cell.state.most_important_open_run().is_some() {
             return orders;
         }
         orders.extend(

@@ -53,7 +53,7 @@ pub(super) fn build_cell_setup(
         commands: Arc::new(SimCommandDescriber),
         probe_interval: look_every,
         store_on_target: false,
-        is_retired: false,
+        is_removed_from_inventory: false,
     })
 }
 

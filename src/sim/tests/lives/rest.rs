@@ -19,7 +19,7 @@ impl SimClusterSlot {
     pub(super) fn check_newest_data_exists(&mut self) -> Result<(), String> {
         // Skip the check while a run is open, because it may be moving data. Also skip it while quorate is down,
         // because a run may have started before the crash.
-        let is_idle = |cell: &Cell| cell.state.open_run().is_none();
+        let is_idle = |cell: &Cell| cell.state.most_important_open_run().is_none();
         if !self.cell.as_ref().is_some_and(is_idle) {
             return Ok(());
         }
@@ -86,7 +86,7 @@ impl FaultSimulation {
             let waits = reason
                 .and_then(Reason::parse)
                 .is_some_and(|reason| VALID_WAIT_REASONS.contains(&reason));
-            if !waits && cell.state.open_run().is_none() {
+            if !waits && cell.state.most_important_open_run().is_none() {
                 return Err(format!("{} waits for nobody", describe_incident(incident)));
             }
         }
@@ -100,7 +100,7 @@ impl FaultSimulation {
             .values()
             .any(|run| run.unwind.as_ref().is_some_and(Unwind::is_abandoned));
         let left = slot.world.machines.values().any(|one| one.masked || one.args.is_some());
-        if well && left && !was_given_up && cell.state.open_run().is_none() {
+        if well && left && !was_given_up && cell.state.most_important_open_run().is_none() {
             return Err("a member is left masked, or with a run's arguments".into());
         }
         Ok(())

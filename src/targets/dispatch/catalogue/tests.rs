@@ -9,13 +9,13 @@ fn format_spec(row: &ActionSpec) -> String {
     let args: Vec<String> =
         row.args.iter().map(|arg| format!("{}{}", arg.name, mark(arg))).collect();
     let flags = [
-        (row.is_final, " final"),
-        (row.quiesces, " quiesces"),
-        (row.releases, " releases"),
-        (row.builds, " builds"),
+        (row.has_no_rollback, " final"),
+        (row.takes_member_out_of_service, " quiesces"),
+        (row.returns_member_to_service, " releases"),
+        (row.builds_cluster, " builds"),
         (row.promotes, " promotes"),
         (row.fences, " fences"),
-        (row.chooses, " chooses"),
+        (row.selects_survivor, " chooses"),
         (row.verifies_data, " proves"),
     ];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
@@ -145,7 +145,7 @@ fn catalogue_matches_golden_list() {
 #[test]
 fn chooses_and_proves_flags_are_unique() {
     let all = catalogue();
-    assert_eq!(all.values().filter(|row| row.chooses).count(), 1);
+    assert_eq!(all.values().filter(|row| row.selects_survivor).count(), 1);
     assert_eq!(all.values().filter(|row| row.verifies_data).count(), 1);
 }
 
@@ -162,13 +162,13 @@ fn every_action_spec_is_complete() {
         assert!(row.timeout >= std::time::Duration::from_secs(30), "{}", row.name);
         assert!(row.undo.is_none_or(|undo| all.contains_key(undo)), "{}: no such undo", row.name);
         let reads = row.changes == ChangeScope::Nothing;
-        assert!(!(reads && (row.fences || row.quiesces || row.is_final)), "{}", row.name);
+        assert!(!(reads && (row.fences || row.takes_member_out_of_service || row.has_no_rollback)), "{}", row.name);
         assert!(
-            !(row.chooses || row.verifies_data) || reads,
+            !(row.selects_survivor || row.verifies_data) || reads,
             "{} judges what it changed",
             row.name
         );
-        assert!(!row.fences || row.quiesces, "{} fences what it does not quiesce", row.name);
+        assert!(!row.fences || row.takes_member_out_of_service, "{} fences what it does not quiesce", row.name);
         let asks = row.name.starts_with("kubernetes.");
         assert_eq!(asks, !row.permissions.is_empty(), "{}: what may it ask of the API?", row.name);
         let dry_runs = [

@@ -252,7 +252,7 @@ pub(crate) async fn run_preflight_checks(
     at_rest: &[MemberName],
 ) -> Vec<Finding> {
     // A StatefulSet's helper pods exist only while a run needs them.
-    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting_cluster.is_none());
     let hosts = hosts.map(|host| host_findings(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| client_port_finding(cluster, member));
     let apis = join(
@@ -268,7 +268,7 @@ pub(crate) async fn run_preflight_checks(
     .await;
     let (hosts, members, raft, ((prometheus, alertmanager), bucket)) = all;
     let clones =
-        if cluster.hosting.is_none() { duplicate_machine_id_findings(cluster) } else { Vec::new() };
+        if cluster.hosting_cluster.is_none() { duplicate_machine_id_findings(cluster) } else { Vec::new() };
     let due = certificates.iter().filter(|certificate| certificate.is_renewal_overdue(now()));
     let certificates = due.map(|certificate| {
         let text =

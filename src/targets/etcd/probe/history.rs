@@ -22,7 +22,7 @@ pub(crate) async fn hash_history(
     evidence: &EtcdEvidence,
     checkpoint: Option<i64>,
 ) -> Option<HistoryHashes> {
-    let read = evidence.voters.as_ref()?;
+    let read = evidence.quorum_read.as_ref()?;
     let checkpoint = checkpoint.filter(|revision| *revision <= read.revision);
     let mut asked: FuturesUnordered<_> = read
         .voters()

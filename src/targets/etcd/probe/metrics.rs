@@ -14,7 +14,7 @@ pub(crate) fn parse_metrics_page(page: &str) -> MetricsView {
         revision: None,
         has_leader: None,
         learner: None,
-        elections: None,
+        leader_changes: None,
         quota: None,
         fsyncs: None,
         commits: None,
@@ -30,7 +30,7 @@ pub(crate) fn parse_metrics_page(page: &str) -> MetricsView {
             "etcd_debugging_mvcc_current_revision" => view.revision = parse_integer(value),
             "etcd_server_has_leader" => view.has_leader = Some(value == "1"),
             "etcd_server_is_learner" => view.learner = Some(value == "1"),
-            "etcd_server_leader_changes_seen_total" => view.elections = parse_integer(value),
+            "etcd_server_leader_changes_seen_total" => view.leader_changes = parse_integer(value),
             "etcd_server_quota_backend_bytes" => view.quota = parse_integer(value),
             "etcd_disk_wal_fsync_duration_seconds_count" => fsyncs.0 = value,
             "etcd_disk_wal_fsync_duration_seconds_sum" => fsyncs.1 = value,
@@ -75,7 +75,7 @@ mod tests {
             etcd_debugging_mvcc_current_revision 1.000501e+06\netcd_server_has_leader 0\netcd_server_is_learner 0\n\
             etcd_server_leader_changes_seen_total 3\ngo_goroutines 9\n";
         let view = parse_metrics_page(page);
-        assert_eq!(view.elections, Some(3));
+        assert_eq!(view.leader_changes, Some(3));
         assert_eq!(view.member_id, EtcdId::parse("854aeda7ca0c43cd"));
         assert_eq!(
             (view.revision, view.has_leader, view.learner),

@@ -129,9 +129,9 @@ pub(crate) async fn probe_cluster(
         members,
         hosts,
         certificates: Vec::new(),
-        voters,
+        quorum_read: voters,
         read_error: unread,
-        refused,
+        was_read_rejected: refused,
         split_reads: rivals,
         discovered: None,
         claims,
@@ -222,7 +222,7 @@ fn summarize_hosts(
     cluster.hosts.keys().map(|name| {
         let reachable = is_reachable(name, members);
         let free_bytes = free.get(name).copied().filter(|_| reachable);
-        let machine = machine_identity(cluster, name).filter(|_| cluster.hosting.is_none());
+        let machine = machine_identity(cluster, name).filter(|_| cluster.hosting_cluster.is_none());
         let machine = machine.map(|machine| machine.id);
         (name.clone(), HostEvidence { reachable, free_bytes, machine })
     })
@@ -234,7 +234,7 @@ async fn free_bytes_by_host(
     cluster: &Cluster,
     limit: &impl Fn(&HostName) -> Duration,
 ) -> BTreeMap<HostName, u64> {
-    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting_cluster.is_none());
     let (far, near): (Vec<_>, Vec<_>) =
         hosts.partition(|name| remote_transport(cluster, name).is_some());
     let one = async |name: &HostName| {
@@ -487,7 +487,7 @@ impl MemberProbeContext<'_> {
         let question = VerifyProcessRequest { member: self.member.name.clone(), pid };
         let ProcessVerification { wrong, takes_none } = self.query_agent(question).await.ok()?;
         if let Some(process) = process {
-            process.takes_none = takes_none;
+            process.is_not_accepting_connections = takes_none;
         }
         if let Some(detail) = wrong {
             let cause = if pid.is_some() {
@@ -539,7 +539,7 @@ async fn join_member_readings(
         let mut process = process.answer.clone();
         Box::pin(host.verify_process_reading(&mut process)).await;
         let ReadingValue::Known(process) = process else { return false };
-        process.is_some_and(|process| process.takes_none)
+        process.is_some_and(|process| process.is_not_accepting_connections)
     };
     let is_hopeless = async {
         if depth == Depth::FailFast {
@@ -553,7 +553,7 @@ async fn join_member_readings(
         // An etcd that restarted without quorum accepts no clients. Detect that, or every probe during a rebuild would
         // wait for the client port's full timeout.
         let is_unled =
-            |view: &MetricsView| view.has_leader == Some(false) && view.elections == Some(0);
+            |view: &MetricsView| view.has_leader == Some(false) && view.leader_changes == Some(0);
         let pid = process.value().and_then(|process| Some(process.as_ref()?.pid));
         let is_as_before = pid.is_some() && pid == host.was_silent;
         metrics.value().map_or(is_as_before, is_unled) && takes_none(CLIENT_PORT_GRACE).await

@@ -135,13 +135,13 @@ impl HostRequest for MemberDiagnosticsRequest {
         let (certificate, authority) =
             papers.map_or((None, None), |papers| (papers.certificate, papers.authority));
         let seen = HostReport {
-            runs,
-            is_blank: data.is_ok_and(|data| data != DataState::Present),
+            is_running: runs,
+            has_no_data: data.is_ok_and(|data| data != DataState::Present),
             hang_cause: hangs
                 .or_else(|| is_frozen.then(|| "its cgroup is frozen (`systemctl thaw`)".into())),
             write_ms,
             certificate,
-            authority,
+            peer_ca: authority,
             peers,
             peer_connections: ways.into_iter().collect(),
         };

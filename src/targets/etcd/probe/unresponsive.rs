@@ -31,7 +31,7 @@ impl UnresponsiveSet {
         let processes = evidence.members.iter().filter_map(|(name, one)| {
             let process = one.process.value()?.as_ref()?;
             let is_silent =
-                process.takes_none && one.client.cause() == Some(UnknownReadingCause::Timeout);
+                process.is_not_accepting_connections && one.client.cause() == Some(UnknownReadingCause::Timeout);
             is_silent.then(|| (name.clone(), process.pid))
         });
         Self {

@@ -61,7 +61,7 @@ async fn await_ready(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 /// The service's process, if it is ready.
 fn ready_pid(name: &str, seen: &ServiceObservation) -> Option<u32> {
     let passes =
-        seen.answer.as_ref().map_or(name != API_SERVER, |answer| answer.failing.is_empty());
+        seen.readiness.as_ref().map_or(name != API_SERVER, |answer| answer.failing.is_empty());
     seen.process.filter(|_| passes).map(|process| process.pid)
 }
 
@@ -75,9 +75,9 @@ mod tests {
         let process = Some(MainProcess { pid: 7, began: None });
         let mut seen = ServiceObservation { process, ..ServiceObservation::default() };
         assert_eq!((ready_pid("scheduler", &seen), ready_pid(API_SERVER, &seen)), (Some(7), None));
-        seen.answer = Some(Readiness { failing: vec!["etcd".into()] });
+        seen.readiness = Some(Readiness { failing: vec!["etcd".into()] });
         assert_eq!(ready_pid(API_SERVER, &seen), None);
-        seen.answer = Some(Readiness { failing: Vec::new() });
+        seen.readiness = Some(Readiness { failing: Vec::new() });
         assert_eq!(ready_pid(API_SERVER, &seen), Some(7));
     }
 }

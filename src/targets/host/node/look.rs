@@ -90,7 +90,7 @@ impl HostRequest for HostProbeRequest {
             .collect();
         for (name, found) in services {
             let Ok((service, arguments)) = found else { continue };
-            if name == API_SERVER && service.answer.is_none() {
+            if name == API_SERVER && service.readiness.is_none() {
                 seen.reaches_etcd = Some(reaches_etcd(cluster, &arguments).await);
             }
             let named = CERTIFICATE_FLAGS.iter().filter_map(|name| flag_path(&arguments, name));
@@ -132,7 +132,7 @@ pub(crate) async fn probe_service(
     // queried, the missing answer would make it look hung.
     if let Some(process) = process.filter(|process| called == API_SERVER || is_api_server(process))
     {
-        seen.answer =
+        seen.readiness =
             api_server::probe_readiness(&api_server_process(service, process, limit).await).await;
     }
     Ok((seen, arguments))

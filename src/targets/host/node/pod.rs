@@ -98,13 +98,13 @@ pub(super) async fn probe_static_pod(
     let (restarts, said) = log.unwrap_or_default();
     let seen = ServiceObservation {
         process: main,
-        changes: false,
+        is_starting_or_stopping: false,
         hangs: false,
         is_pod: true,
         off: is_off.then_some(ServiceOffReason::NoManifest),
         restarts,
         log_lines: said,
-        answer: None,
+        readiness: None,
     };
     Ok((seen, process, text.unwrap_or_default()))
 }

@@ -91,13 +91,13 @@ pub(super) async fn probe_unit(
     let rests = matches!(shown.get("ActiveState"), "active" | "inactive" | "failed");
     let seen = ServiceObservation {
         process,
-        changes: !rests,
+        is_starting_or_stopping: !rests,
         hangs: false,
         is_pod: false,
         off: masked_or_disabled(&shown),
         restarts: shown.get("NRestarts").parse().unwrap_or_default(),
         log_lines: journal_tail(name, limit).await,
-        answer: None,
+        readiness: None,
     };
     Ok((seen, shown.get("ExecStart").to_owned()))
 }

@@ -256,7 +256,7 @@ mod tests {
             pid: std::process::id(),
             started_at: None,
             argv: vec!["etcd".into(), format!("--config-file={}.quorate", own.path().display())],
-            takes_none: false,
+            is_not_accepting_connections: false,
             forces: None,
             clients: Vec::new(),
         };
@@ -359,7 +359,7 @@ mod tests {
                 pid,
                 started_at: None,
                 argv,
-                takes_none: false,
+                is_not_accepting_connections: false,
                 forces: None,
                 clients: Vec::new(),
             })

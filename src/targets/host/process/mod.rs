@@ -66,7 +66,7 @@ pub(crate) fn pid_state(pid: u32) -> PidState {
             pid,
             started_at: ticks.and_then(ticks_to_wall_time),
             argv: argv(pid),
-            takes_none: false,
+            is_not_accepting_connections: false,
             forces: None,
             clients: Vec::new(),
         }),

@@ -139,7 +139,7 @@ impl LoadedAgentCluster {
                 .join(file.as_raw_fd().to_string());
             kept.push(file);
         }
-        let entry = Cluster::retired(name);
+        let entry = Cluster::placeholder(name);
         let hosts = hosts.into_iter().collect();
         let cluster = Arc::new(Cluster { etcd, hosts, probe_timeout, ..entry });
         Ok(Self { cluster, _files: Arc::new(kept) })

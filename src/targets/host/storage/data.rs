@@ -46,7 +46,7 @@ pub(crate) fn read_data_state(places: &MemberRunPaths) -> Result<DataDirReading,
         }
     } else {
         DataDirReading {
-            attached: volumes::attached_file_system_ids(),
+            attached_file_systems: volumes::attached_file_system_ids(),
             quarantined_wals: aside?,
             ..DataDirReading::from_state(state, None, volumes)
         }
@@ -73,7 +73,7 @@ fn retained_wals(
         found.extend(files::directory_identity(&log).map(|mark| QuarantinedWal {
             run,
             owner: wal::member_id(&log),
-            mark,
+            wal_identity: mark,
         }));
     }
     Ok(found)

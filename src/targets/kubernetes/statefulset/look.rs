@@ -48,7 +48,7 @@ fn unknown_from_failure<T>(failure: &Failure) -> ReadingValue<T> {
 
 /// Queries all members concurrently. Returns nothing unless the members are pods.
 pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> PodReadings {
-    if cluster.hosting.is_none() {
+    if cluster.hosting_cluster.is_none() {
         return Vec::new();
     }
     let (members, limit) = (&cluster.etcd.members, cluster.probe_timeout);
@@ -93,7 +93,7 @@ pub(crate) async fn merge_pod_readings(
     for (member, (process, mut data)) in cluster.etcd.members.iter().zip(pods) {
         let Some(readings) = members.get_mut(&member.name) else { continue };
         if let ReadingValue::Known(data) = &mut data {
-            data.attached.clone_from(&attached);
+            data.attached_file_systems.clone_from(&attached);
         }
         readings.data.answer = data;
         match process {
@@ -163,7 +163,7 @@ fn process_from_status(status: &Json, now: Time) -> ReadingValue<Option<Process>
         pid: id.first_chunk().map_or(0, |head| u32::from_be_bytes(*head)),
         started_at: Some(started),
         argv: Vec::new(),
-        takes_none: false,
+        is_not_accepting_connections: false,
         forces: None,
         clients: Vec::new(),
     }))
@@ -183,7 +183,7 @@ async fn probe_data_volume(
     let state = if bound.is_some() { DataState::Present } else { DataState::Missing };
     let volumes = vec![Volume::of_claim(&own, bound.unwrap_or_default())];
     Ok(ReadingValue::known(DataDirReading {
-        unopened: true,
+        is_only_volume_checked: true,
         ..DataDirReading::from_state(state, bound.map(str::to_owned), volumes)
     }))
 }

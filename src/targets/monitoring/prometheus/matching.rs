@@ -199,7 +199,7 @@ async fn addresses_of(cluster: &Cluster, member: &Member) -> BTreeSet<String> {
     let mut addresses: BTreeSet<String> = written.map(str::to_owned).collect();
     // The names of a StatefulSet's pods need not resolve outside Kubernetes.
     if name.parse::<IpAddr>().is_err()
-        && cluster.hosting.is_none()
+        && cluster.hosting_cluster.is_none()
         && let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, dns::resolve((name, 0))).await
     {
         addresses.extend(found.map(|address| address.ip().to_string()));

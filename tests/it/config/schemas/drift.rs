@@ -76,7 +76,7 @@ fn grammar_drift_is_detected() {
         1
     );
     assert_eq!(
-        changed(&|spec| spec.iter_mut().for_each(|key| key.need = KeyRequirement::Required)),
+        changed(&|spec| spec.iter_mut().for_each(|key| key.requirement = KeyRequirement::Required)),
         14
     );
     assert_eq!(changed(&set("about", ValueSchema::one_of_strings(&["etcd"]))), 1);
@@ -136,7 +136,7 @@ impl<'w> GrammarDriftChecker<'w> {
             ValueSchema::List(item, _) => json!([self.sample_value(item)]),
             ValueSchema::Map(_, value) => json!({"a": self.sample_value(value)}),
             ValueSchema::Keys(keys) => {
-                self.sample_map(keys, keys.iter().find(|key| key.need == KeyRequirement::OneOf))
+                self.sample_map(keys, keys.iter().find(|key| key.requirement == KeyRequirement::OneOf))
             }
             ValueSchema::Either(forms) => self.sample_value(&forms[0]),
             ValueSchema::Part(name) => self.sample_value(self.named_form(name)),
@@ -145,7 +145,7 @@ impl<'w> GrammarDriftChecker<'w> {
 
     fn sample_map(&self, keys: &[KeySchema], chosen: Option<&KeySchema>) -> Value {
         let is_in = |key: &&KeySchema| {
-            key.need != KeyRequirement::OneOf || Some(key.name) == chosen.map(|it| it.name)
+            key.requirement != KeyRequirement::OneOf || Some(key.name) == chosen.map(|it| it.name)
         };
         keys.iter().filter(is_in).map(|key| (key.name, self.sample_value(&key.form))).collect()
     }
@@ -224,10 +224,10 @@ impl<'w> GrammarDriftChecker<'w> {
             if !key.about.ends_with('.') {
                 self.found.push(format!("{at}/{}: no sentence says what it means", key.name));
             }
-            if key.need == KeyRequirement::Required {
+            if key.requirement == KeyRequirement::Required {
                 self.check_required_key(key, own, at);
             }
-            let chosen = (key.need == KeyRequirement::OneOf)
+            let chosen = (key.requirement == KeyRequirement::OneOf)
                 .then(|| with_value_at(own, at, self.sample_map(keys, Some(key))));
             self.visit(&key.form, chosen.as_ref().unwrap_or(own), &format!("{at}/{}", key.name));
         }

@@ -48,7 +48,7 @@ impl Cell {
     /// added them. Without a quorum, they are found in each member's local copy of the member list.
     pub(in crate::cell) fn describe_unstarted_voters(&self) -> Option<String> {
         let evidence = &self.last_observation()?.evidence;
-        let from_quorum_read = evidence.voters.iter().flat_map(|set| set.members.values());
+        let from_quorum_read = evidence.quorum_read.iter().flat_map(|set| set.members.values());
         let views = evidence.members.values().filter_map(|member| member.peer.value());
         let listed = from_quorum_read.chain(views.flat_map(|view| &view.members));
         let unstarted = listed.filter(|listed| listed.never_started() && !listed.learner);

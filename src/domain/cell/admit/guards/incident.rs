@@ -20,7 +20,7 @@ use crate::{
             suitability::skipped_rungs_note,
         },
         respond::{
-            fault::domain_of,
+            fault::component_for,
             variables::{response_bindings, subject_signals},
         },
     },
@@ -156,7 +156,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 let mut guards = if playbook.only_reads() {
                     Vec::new()
                 } else {
-                    domain_of(response.about).guards(cell, subject, &response.guards, /* approver_decides */ false)
+                    component_for(response.about).guards(cell, subject, &response.guards, /* approver_decides */ false)
                 };
                 // The run checks this guard again, and then requests approval.
                 guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));
@@ -175,7 +175,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
             )
         };
         let mut decision = decision::decide(&facts);
-        let remaining = response.ladder.get(incident.rung..).unwrap_or_default();
+        let remaining = response.ladder.get(incident.next_rung..).unwrap_or_default();
         if decision.reason == Some(Reason::NoPlaybook)
             && let Some(note) = skipped_rungs_note(remaining, &self.bindings, cell.inventory())
         {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     base::{id::PlaybookName, text, time::Time},
-    cell::{Cell, admit::policy::ModeDecision, respond::fault::domain_of},
+    cell::{Cell, admit::policy::ModeDecision, respond::fault::component_for},
     incident::{
         Incident,
         backoff::{Attempt, Ledger, Subject},
@@ -56,7 +56,7 @@ pub(in crate::cell) struct Ladder<'a, 'r> {
 impl<'r> Ladder<'_, 'r> {
     /// The rung that the incident's decision is about.
     pub(super) fn choose(&self) -> Option<IndexedRung<'r>> {
-        let next = self.next_in_order(self.incident.rung);
+        let next = self.next_in_order(self.incident.next_rung);
         let end = next.map_or(self.response.ladder.len(), |(index, _)| index);
         let mut retry_rungs = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
             let has_open_run = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
@@ -72,7 +72,7 @@ impl<'r> Ladder<'_, 'r> {
             progress != Progress::Denied && has_turn && (self.can_run)(rung)
         };
         let due = retry_rungs.clone().find(is_due);
-        due.or(next).or_else(|| retry_rungs.find(|(index, _)| *index >= self.incident.rung))
+        due.or(next).or_else(|| retry_rungs.find(|(index, _)| *index >= self.incident.next_rung))
     }
 
     /// Whether the ladder would choose this rung again if its open request expired now.
@@ -89,7 +89,7 @@ impl<'r> Ladder<'_, 'r> {
     fn applies(&self, rung: &Rung) -> bool {
         let cluster = self.cell.inventory();
         rung.applies(self.bindings)
-            && !self.incident.has_used_up(rung)
+            && !self.incident.has_already_run_once_rung(rung)
             && (cluster.policy.is_empty() || !(self.mode_of)(rung).is_turned_off_by_name(cluster))
     }
 
@@ -146,7 +146,7 @@ impl<'r> Ladder<'_, 'r> {
     fn progress(&self, (index, rung): IndexedRung<'_>) -> Progress {
         let unapproved_run = self.last_run(rung).filter(|run| run.approval_failure().is_some());
         let is_unanswered = unapproved_run.is_some_and(|run| is_unanswered(self.response, run));
-        if unapproved_run.is_some() && !is_unanswered && index < self.incident.rung {
+        if unapproved_run.is_some() && !is_unanswered && index < self.incident.next_rung {
             Progress::Denied
         } else if self.has_failed(rung) {
             Progress::Failed
@@ -202,7 +202,7 @@ impl Cell {
             attempt.playbook == *playbook && Some(attempt.at) >= from && counts(attempt)
         });
         let aftermath_end = of_playbook.last_failure().map(|at| at.after(START_AFTERMATH));
-        if domain_of(response.about).latest_failure(self) > aftermath_end {
+        if component_for(response.about).latest_failure(self) > aftermath_end {
             of_playbook.failures = of_playbook.failures.min(1);
         }
         if of_playbook.backoff_until(&response.guards.backoff).is_none_or(|until| until <= now) {

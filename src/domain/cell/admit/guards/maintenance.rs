@@ -16,7 +16,7 @@ use crate::{
 impl Plan {
     /// The end of the maintenance window that a manual run has overridden.
     pub(in crate::cell) fn overridden_maintenance_end(&self) -> Option<Time> {
-        self.ordered.as_ref()?.maintenance
+        self.manual_or_scheduled.as_ref()?.overridden_maintenance_end
     }
 }
 
@@ -62,9 +62,9 @@ impl Cell {
         let until = self.maintenance_end(run.plan.overridden_maintenance_end(), now)?;
         let is_read_only = (run.plan.is_routine() && !run.plan.is_scheduled_upkeep())
             || self.state.is_diagnostic(run);
-        let can_be_cancelled = run.past_return.is_none() && run.unwind.is_none() && !is_read_only;
-        let should_finish = if self.subject_of_run(run).about.is_of_kubernetes() {
-            self.has_called_hook(run) // As for a pause.
+        let can_be_cancelled = run.point_of_no_return.is_none() && run.unwind.is_none() && !is_read_only;
+        let should_finish = if self.subject_of_run(run).about.is_repaired_through_kubernetes() {
+            self.has_called_external_service(run) // As for a pause.
         } else {
             run.plan.destroys == DestructionLevel::Nothing
                 && run.has_changed(ChangeScope::affects_cluster)

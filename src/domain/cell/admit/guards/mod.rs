@@ -30,7 +30,7 @@ use crate::{
             guard::Guard,
         },
         respond::{
-            fault::{FaultDomain, domain_of},
+            fault::{FaultDomain, component_for},
             quarantine::inhibition_reason,
             subject::RunSubject,
             variables::{
@@ -101,7 +101,7 @@ fn incident_facts<'a>(
 ) -> Facts<'a> {
     Facts {
         now,
-        ever_healthy: domain_of(response.about).ever_healthy(cell),
+        ever_healthy: component_for(response.about).ever_healthy(cell),
         isolation: cell.last_observation().and_then(|probe| probe.judgement.isolation.as_deref()),
         paused: pause_message(cell, now, None),
         maintenance: cell.maintenance_end(None, now),
@@ -138,7 +138,7 @@ pub(in crate::cell) fn due_diagnostic<'r>(
     }
     let signals = subject_signals(cell, &incident.subject, response, now);
     let bindings = response_bindings(cell, &incident.subject, &signals, now);
-    let repair = response.first_eligible_rung(incident.rung..response.ladder.len(), &bindings);
+    let repair = response.first_eligible_rung(incident.next_rung..response.ladder.len(), &bindings);
     let before_repair = repair.map_or(response.ladder.len(), |(index, _)| index);
     let mut rungs = response.ladder.iter().enumerate().take(before_repair);
     let due = rungs.find(|(_, rung)| is_pending(rung) && rung.applies(&bindings))?;
@@ -203,7 +203,7 @@ fn grace_facts(
     let first_grace_end = incident.opened_at.after(response.grace.r#for);
     let confirms = response.evaluate_confirm(bindings);
     let streaks = cell.streaks_of(incident.id);
-    let awaits_first_probe = streaks.first_sample.is_none() && cell.probes.failed.is_none();
+    let awaits_first_probe = streaks.first_sample.is_none() && cell.probes.last_error.is_none();
     GraceFacts {
         complete: streaks.confirming.is_complete(now, &response.grace),
         holds: confirms.as_ref().ok().copied().filter(|_| streaks.first_sample.is_some()),
@@ -213,7 +213,7 @@ fn grace_facts(
             Some(_) | None => next_sample_time(cell, now),
         },
         is_new_incident: now < first_grace_end || awaits_first_probe,
-        verdict: match domain_of(response.about).verdict(cell, &incident.subject) {
+        verdict: match component_for(response.about).verdict(cell, &incident.subject) {
             (verdict, _) if verdict.is_empty() => verdict_line(None),
             (verdict, why) => format!("{}: {why}", verdict.replace('_', " ")),
         },
@@ -238,8 +238,7 @@ pub(in crate::cell) struct GuardInputs {
     pub needs_no_survivor: bool,
     /// True if an approver decides on the loss budget, unacknowledged losses and the daily limit, so that these guards
     /// are omitted. False if they are enforced.
-    #[deprecated(note = "RENAME approver_decides")]
-    pub by_person: bool,
+    pub approver_decides: bool,
     /// The source of the loss estimate.
     pub loss: LossEstimateSource,
     /// The text of the pause that a manual run has overridden.
@@ -249,8 +248,7 @@ pub(in crate::cell) struct GuardInputs {
     /// Whether the playbook changes nothing, and so may run in `observe` mode.
     pub only_reads: bool,
     /// The guards of the repair component, such as a node, which apply whatever the playbook declares.
-    #[deprecated(note = "RENAME component_guards")]
-    pub of_domain: Vec<Guard>,
+    pub component_guards: Vec<Guard>,
 }
 
 /// The source of the loss estimate for the guards.
@@ -276,12 +274,12 @@ impl GuardInputs {
             destroyed,
             harm: Harm::Some,
             needs_no_survivor: destroys == DestructionLevel::Data && needs_no_survivor(steps),
-            by_person: true,
+            approver_decides: true,
             loss: LossEstimateSource::FromLook,
             despite_pause: None,
             despite_maintenance: None,
             only_reads: false,
-            of_domain: Vec::new(),
+            component_guards: Vec::new(),
         }
     }
 }
@@ -306,10 +304,10 @@ pub(in crate::cell) fn playbook_guards(
         guards.push(Guard::Survivor { exists });
     }
     let may_replace_damaged =
-        guard_inputs.by_person && guard_inputs.destroys == DestructionLevel::Member;
+        guard_inputs.approver_decides && guard_inputs.destroys == DestructionLevel::Member;
     let damaged = if may_replace_damaged { cell.damaged_members() } else { BTreeMap::new() };
     guards.push(permanence_guard(probe, guard_inputs, &damaged));
-    if destroys_data && !guard_inputs.by_person {
+    if destroys_data && !guard_inputs.approver_decides {
         guards.extend(cell.unverifiable_rebuild_risks(probe).map(Guard::Unseen));
         guards.extend(loss_budget_guard(cell, guard_inputs, probe));
         guards.push(Guard::LossOpen(cell.state.oldest_unacknowledged_loss().map(|loss| loss.id)));
@@ -490,7 +488,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
         ledger.denials = 0;
     }
     let mut guard_inputs =
-        GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+        GuardInputs::at_dispatch(plan.destroys, plan.members_at_risk.clone(), &plan.steps);
     // Only `ManualPlan::needed_overrides` overrides this. Tools that were never checked then count as usable, but a
     // failed check still blocks.
     if is_overridden(Reason::Capability) {
@@ -505,7 +503,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
     // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
     let only_reads = only_reads
         || (playbook.may_be_scheduled()
-            && playbook.action_calls().iter().any(|call| call.traits.measures));
+            && playbook.action_calls().iter().any(|call| call.traits.has_measurements));
     let despite_maintenance = is_overridden(Reason::Maintenance).then_some(Time::MAX);
     let harm = cell.harm_of(plan.destroys, &plan.steps);
     let guard_inputs = GuardInputs {
@@ -513,13 +511,13 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
         despite_pause,
         despite_maintenance,
         only_reads,
-        of_domain: component_guards,
+        component_guards: component_guards,
         ..guard_inputs
     };
     let limits = (&ledger, &guards);
     judge(&facts_without_incident(
         cell,
-        run_subject.fault_domain(),
+        run_subject.component(),
         cell.last_observation(),
         &guard_inputs,
         now,
@@ -566,7 +564,7 @@ pub(in crate::cell) fn facts_without_incident<'a>(
         ever_healthy: component
             .ever_healthy(cell)
             .map(|seen| seen || restores_total_loss(cell, guard_inputs, probe)),
-        isolation: guard_inputs.harm.objection(probe, guard_inputs.by_person),
+        isolation: guard_inputs.harm.objection(probe, guard_inputs.approver_decides),
         paused: pause_message(cell, now, guard_inputs.despite_pause.as_ref()),
         maintenance: cell.maintenance_end(guard_inputs.despite_maintenance, now),
         silenced: false,
@@ -592,7 +590,7 @@ pub(in crate::cell) fn facts_without_incident<'a>(
         guards,
         playbook_guards: {
             let of_playbook = playbook_guards(cell, guard_inputs, probe);
-            guard_inputs.of_domain.iter().cloned().chain(of_playbook).collect()
+            guard_inputs.component_guards.iter().cloned().chain(of_playbook).collect()
         },
         observe_mode_playbook: (cell.inventory().mode == Mode::Observe && !guard_inputs.only_reads)
             .then(|| "this playbook".to_owned()),

@@ -53,7 +53,7 @@ impl Cell {
             found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
         let plan = self.plan(&playbook, self.setup.rules.manual_params(&playbook.name, params));
         let mut plan = plan.map_err(|errors| OperatorCommandError::Invalid(errors.join("; ")))?;
-        plan.ordered = Some(RequestedRunSettings::default()); // Marks the run as manual.
+        plan.manual_or_scheduled = Some(RequestedRunSettings::default()); // Marks the run as manual.
         plan.scope = self.run_scope(&plan, &self.manual_plan_subject(&plan, now), now);
         Ok(ManualPlan { cell: self, now, playbook, plan })
     }
@@ -100,10 +100,10 @@ impl ManualPlan<'_> {
         let Self { cell, plan, now, .. } = self;
         self.judge(&[], |facts| {
             let at_dispatch =
-                GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+                GuardInputs::at_dispatch(plan.destroys, plan.members_at_risk.clone(), &plan.steps);
             let mut unattended =
                 cell.manual_plan_subject(plan, *now).component_guards(cell, /* approver_decides */ false);
-            let inputs = GuardInputs { by_person: false, ..at_dispatch };
+            let inputs = GuardInputs { approver_decides: false, ..at_dispatch };
             unattended.extend(playbook_guards(cell, &inputs, cell.last_observation()));
             let left_to_approver = unattended.iter().filter(|guard| !facts.playbook_guards.contains(guard));
             let left_to_approver = left_to_approver.map(|guard| GuardResult::from_playbook_guard(guard, *now));

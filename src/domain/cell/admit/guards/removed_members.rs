@@ -71,7 +71,7 @@ impl Cell {
                  `quorate run {playbook} --cluster {cluster} --set member={member} --reason '…'`.",
                 removal.describe_cause()
             );
-            Warning { about: WarningKind::Removed, text }
+            Warning { kind: WarningKind::Removed, text }
         };
         self.reported_removals(judgement).map(warn).collect()
     }
@@ -143,7 +143,7 @@ impl Cell {
         let Some(last_known) = self.probes.last_known.as_deref() else { return true };
         last_known.given_up.last().is_some_and(|(cluster, id)| {
             let removed_it_to_rejoin = |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
-            *cluster == last_known.voters.cluster_id && !self.state.runs.values().any(removed_it_to_rejoin)
+            *cluster == last_known.quorum_read.cluster_id && !self.state.runs.values().any(removed_it_to_rejoin)
         })
     }
 }

@@ -35,18 +35,18 @@ impl Cell {
     /// target labels.
     pub(in crate::cell) fn adopt_silences(&mut self, reading: &SilenceReading) {
         let before = self.signals.silences.as_ref();
-        let is_latest = |asked: Time| before.is_none_or(|before| before.asked <= asked);
+        let is_latest = |asked: Time| before.is_none_or(|before| before.requested_at <= asked);
         match reading {
-            SilenceReading::Listed(listed) if is_latest(listed.asked) => {
+            SilenceReading::Listed(listed) if is_latest(listed.requested_at) => {
                 let mut known = listed.clone();
                 for (name, labels) in before.iter().flat_map(|before| &before.targets) {
                     let targets = &mut Arc::make_mut(&mut known).targets;
                     targets.entry(name.clone()).or_insert_with(|| labels.clone());
                 }
-                self.probes.unreadable_silences.take_if(|failure| failure.asked <= known.asked);
+                self.probes.unreadable_silences.take_if(|failure| failure.requested_at <= known.requested_at);
                 self.signals.silences = Some(known);
             }
-            SilenceReading::Unreadable(failure) if is_latest(failure.asked) => {
+            SilenceReading::Unreadable(failure) if is_latest(failure.requested_at) => {
                 self.probes.unreadable_silences = Some(failure.clone());
             }
             SilenceReading::Listed(_)
@@ -57,7 +57,7 @@ impl Cell {
 
     /// Whether the silences can affect a repair or a page now.
     pub fn needs_silences(&self) -> bool {
-        self.setup.rules.responses.values().any(|it| it.is_watched_in(self.inventory()))
+        self.setup.rules.responses.values().any(|it| it.is_probe_triggered_in(self.inventory()))
             || self.needs_fresh_silences()
     }
 
@@ -76,7 +76,7 @@ impl Cell {
         signals: &[Signal],
         now: Time,
     ) -> bool {
-        if response.is_watched_in(self.inventory()) {
+        if response.is_probe_triggered_in(self.inventory()) {
             return self.silence_coverage(response, subject, signals, now) == Coverage::Yes;
         }
         signals.iter().any(|one| one.silenced > 0) && signals.iter().all(|one| one.firing == 0)
@@ -107,7 +107,7 @@ impl Cell {
         let signals = subject_signals(self, subject, response, now);
         let cause =
             self.unreadable_silences_cause(response, subject, &signals, now).or_else(|| {
-                let is_in_doubt = response.is_watched_in(self.inventory())
+                let is_in_doubt = response.is_probe_triggered_in(self.inventory())
                     && self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown;
                 is_in_doubt.then(|| self.possible_silence_cause(response, subject, &signals, now))
             })?;
@@ -157,7 +157,7 @@ impl Cell {
             Some((name.as_str(), condition.eval_bool(&bindings).ok()?))
         });
         let matchers = triggers.iter().filter_map(|signal| response.signals.get(&signal.name));
-        FaultAlerts { signals: matchers.flatten().collect(), describes: describes.collect() }
+        FaultAlerts { signals: matchers.flatten().collect(), describes_fault: describes.collect() }
     }
 
     /// Says that the silences cannot be read, unless one of the subject's alerts has arrived unsuppressed since.
@@ -174,7 +174,7 @@ impl Cell {
         let has_unsilenced_alert = self.signals.alerts_of(subject).into_iter().any(|alert| {
             alert.firing
                 && !alert.silenced
-                && alert.seen_at >= failure.asked
+                && alert.seen_at >= failure.requested_at
                 && response.matching_signals(&alert.labels).any(is_trigger)
         });
         (!has_unsilenced_alert).then(|| {

@@ -43,7 +43,7 @@ fn check_at_dispatch(mode: Mode, destroys: DestructionLevel, expected: &[&str]) 
 /// The guard inputs for a run that destroys data and has no approval.
 fn unapproved_data_loss_inputs() -> GuardInputs {
     let dispatch = GuardInputs::at_dispatch(DestructionLevel::Data, Vec::new(), &[]);
-    GuardInputs { by_person: false, loss: LossEstimateSource::Chosen(None), ..dispatch }
+    GuardInputs { approver_decides: false, loss: LossEstimateSource::Chosen(None), ..dispatch }
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn approval_replaces_only_loss_guards() {
     }
     let cell = cell_in_mode(Mode::Auto);
     let alone = GuardInputs {
-        by_person: false,
+        approver_decides: false,
         ..GuardInputs::at_dispatch(DestructionLevel::Data, Vec::new(), &[])
     };
     let all = ["LossBudget", "LossOpen", "DailyLimit"];
@@ -73,7 +73,7 @@ fn approval_replaces_only_loss_guards() {
         &playbook_guards(&cell, &alone, None),
         &[&data[..4], &all, &data[4..]].concat(),
     );
-    let approved = GuardInputs { by_person: true, ..unapproved_data_loss_inputs() };
+    let approved = GuardInputs { approver_decides: true, ..unapproved_data_loss_inputs() };
     check_guard_names(&playbook_guards(&cell, &approved, None), &data);
 }
 
@@ -106,7 +106,7 @@ fn check_permanence_guard(case: VerdictCase, name: &str, may_return: &[&str]) {
     let probe = Observation {
         judgement: case.assess(),
         evidence: case.evidence,
-        remembered: RetainedReadings::default(),
+        retained_readings: RetainedReadings::default(),
         survivor: None,
         loss: None,
         quarantined: Vec::new(),

@@ -53,7 +53,7 @@ impl fmt::Display for MovedMemberData<'_> {
 impl Cell {
     /// Describes the two clusters, if the last full probe found a split.
     pub fn split_brain_description(&self) -> Option<&str> {
-        let found = self.probes.warnings.iter().find(|warning| warning.about == WarningKind::Split);
+        let found = self.probes.warnings.iter().find(|warning| warning.kind == WarningKind::Split);
         found.map(|warning| warning.text.as_str())
     }
 
@@ -65,7 +65,7 @@ impl Cell {
         member: &MemberName,
     ) -> bool {
         let last_known = self.probes.last_known.as_deref();
-        let listed = last_known.and_then(|last_known| last_known.voters.members.get(member));
+        let listed = last_known.and_then(|last_known| last_known.quorum_read.members.get(member));
         let readings = probe.and_then(|probe| probe.evidence.members.get(member));
         let is_observed = readings.is_some_and(|readings| {
             // A host that reports on the process, running or not, lets the fence be verified.
@@ -77,7 +77,7 @@ impl Cell {
                 || self.state.control_plane_run().is_some_and(|run| run.keeps_down(member));
             let missing = readings.data.value().filter(|data| data.state != DataState::Present);
             let is_down_without_data =
-                missing.is_some_and(|data| is_under_control || data.unopened);
+                missing.is_some_and(|data| is_under_control || data.is_only_volume_checked);
             has_process_reading || is_down_without_data
         });
         !is_observed && listed.is_some_and(|listed| !listed.never_started())
@@ -133,7 +133,7 @@ impl Cell {
     fn data_restore_advice(&self, moved: MovedMemberData<'_>) -> String {
         let lead_in = match self.state.runs.get(&moved.run) {
             None => UNKNOWN_RUN_WARNING,
-            Some(run) if run.past_return.is_some() => REBUILT_MEMBER_WARNING,
+            Some(run) if run.point_of_no_return.is_some() => REBUILT_MEMBER_WARNING,
             Some(_) => "To use that data",
         };
         format!(
@@ -182,7 +182,7 @@ impl Cell {
                  machine that refuses connections is still on, and members without data can start an empty cluster.",
                 descriptions.join("; "),
                 text::time(last_known.at),
-                last_known.voters.revision
+                last_known.quorum_read.revision
             )
         })
     }

@@ -191,7 +191,7 @@ pub fn override_notes(
     let notes = by_override.into_iter().map(|(name, mut rungs)| {
         rungs.dedup_by_key(|(_, playbook)| playbook.name.clone());
         let is_implicit =
-            rungs.iter().any(|(rung, _)| rung.mode_override.as_ref().is_some_and(|by| by.is_implicit));
+            rungs.iter().any(|(rung, _)| rung.mode_override.as_ref().is_some_and(|by| by.removes_approval_implicitly));
         let names = rungs.iter().map(|(_, playbook)| match playbook.destroys {
             DestructionLevel::Nothing => playbook.name.to_string(),
             DestructionLevel::Member | DestructionLevel::Data => format!("{} (in `auto` mode)", playbook.name),

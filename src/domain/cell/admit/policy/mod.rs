@@ -158,7 +158,7 @@ impl ModeQuery<'_> {
         let is_destructive = self.playbook.destroys != DestructionLevel::Nothing;
         if self.playbook.needs_attestation() {
             Some("it needs an attestation")
-        } else if specs.any(|spec| spec.is_shown) {
+        } else if specs.any(|spec| spec.requires_approval) {
             Some("one of its actions always needs approval")
         } else if is_destructive && matches!(self.trigger, Trigger::Manual(_)) {
             Some("a destructive manual run has no grace period")
@@ -288,7 +288,7 @@ impl Cell {
         let trigger = match run.incident.and_then(|id| self.state.incidents.get(&id)) {
             // After a reload, the rung may be elsewhere in the ladder, or gone.
             Some(incident) => response
-                .and_then(|one| one.rung_of(&run.plan.playbook, incident.rung))
+                .and_then(|one| one.rung_of(&run.plan.playbook, incident.next_rung))
                 .map_or(Trigger::Schedule(response), |(_, rung)| Trigger::Rung(rung)),
             None if run.plan.is_routine() => Trigger::Schedule(response),
             None => Trigger::Manual(response),

@@ -99,7 +99,7 @@ fn is_relevant(response: &Response, cluster: &Cluster) -> bool {
     if response.about == RepairComponent::Etcd {
         return cluster.has_etcd();
     }
-    !response.about.is_of_kubernetes() || cluster.kubernetes.is_some()
+    !response.about.is_repaired_through_kubernetes() || cluster.kubernetes.is_some()
 }
 
 /// Whether the cluster's entry leaves it possible that the rung applies.
@@ -147,7 +147,7 @@ impl ModeQuery<'_> {
     fn adjust_for_run_checks(&self, decision: ModeDecision, response: Option<&Response>) -> ModeDecision {
         let Self { cluster, playbook, .. } = *self;
         let changes_nothing = playbook.destroys == DestructionLevel::Nothing
-            && playbook.outline.approval_sections.is_empty()
+            && playbook.summary.approval_sections.is_empty()
             && playbook.action_calls().iter().all(|call| !call.traits.changes.affects_cluster());
         if decision.mode == Mode::Propose && changes_nothing {
             return ModeDecision::new(Mode::Auto, Decider::Engine("it changes nothing"));

@@ -76,7 +76,7 @@ impl RunQueue {
         if scope.is_exclusive() {
             self.cluster_released_at = now;
         }
-        if run.finished.is_some() && scope.is_wide() {
+        if run.finished.is_some() && scope.locks_cluster_or_control_plane() {
             self.wide_run_ended_at = Some(now);
             let queued = self.incidents.iter();
             self.incidents = queued
@@ -163,7 +163,7 @@ impl Cell {
         let overtakable = self.queue.waiting.iter().filter(|entry| entry.may_be_overtaken);
         let overtakable: BTreeSet<Waiter> = overtakable.map(|entry| entry.waiter).collect();
         self.queued_requests()
-            .any(|(waiter, request)| request.scope.is_wide() && !overtakable.contains(&waiter))
+            .any(|(waiter, request)| request.scope.locks_cluster_or_control_plane() && !overtakable.contains(&waiter))
     }
 
     /// Works out which queued incidents and runs may start now, and why the others wait.

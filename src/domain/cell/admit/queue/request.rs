@@ -60,7 +60,7 @@ impl RunRequest {
         if self.priority == RepairPriority::Quorum && !holder.includes_control_plane() {
             return None;
         }
-        holder.lock_against(&self.scope)
+        holder.conflicting_lock(&self.scope)
     }
 
     /// Whether this request may pass an open run that has only requested approval. A more urgent repair of etcd may,
@@ -185,7 +185,7 @@ impl Cell {
         RunRequest {
             always_asks: run_subject.always_needs_approval(plan),
             is_unattended: mode == Mode::Auto,
-            needs_attestation: plan.ordered.is_some() && plan.needs_attestation(),
+            needs_attestation: plan.manual_or_scheduled.is_some() && plan.needs_attestation(),
             is_backup: plan.is_routine() && !plan.is_scheduled_upkeep(),
             ..self.run_request(run_subject, plan.destroys, plan.scope.clone())
         }

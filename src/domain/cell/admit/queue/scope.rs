@@ -93,7 +93,7 @@ impl Cell {
         }
         let returns_node =
             run_subject.response.is_some_and(|response| response.return_to_service.is_some());
-        RunScope { locks, disrupts: BTreeSet::new(), returns_node }
+        RunScope { locks, disrupts: BTreeSet::new(), returns_node_to_service: returns_node }
     }
 
     /// The part that a call plays in a repair.
@@ -220,7 +220,7 @@ impl Cell {
             || ["etcd.", "statefulset."].iter().any(|prefix| call.action.starts_with(prefix));
         locks.extend(is_on_etcd.then_some(Lock::ControlPlane));
         let is_host = |name: &str| {
-            call.traits.takes.get(name).is_some_and(|takes| takes.shape == StoredArgType::Host)
+            call.traits.declared_args.get(name).is_some_and(|takes| takes.ty == StoredArgType::Host)
         };
         call.args.iter().filter(|(name, _)| is_host(name)).all(|(_, arg)| {
             let Ok(Value::Str(host)) = arg.fill(known) else { return false };

@@ -39,7 +39,7 @@ impl RunExecutor<'_> {
 
     /// Repeats the request with a later expiry, if a probe since `renew_at` shows the state that it was for.
     fn renew_request(&mut self, run: &Run, at: &LocatedStep<'_>, renew_at: Time) -> Option<()> {
-        let (_, open_request) = run.ask.as_ref()?;
+        let (_, open_request) = run.approval_request.as_ref()?;
         let probe = self.probe_since(run, renew_at)??;
         let chosen = Self::chosen_survivor(run);
         let digest = self.approval_digest(run, &probe, chosen.as_ref());
@@ -68,7 +68,7 @@ impl RunExecutor<'_> {
         run: &Run,
     ) -> MadeProgress {
         let open_request =
-            run.ask.as_ref().filter(|_| run.is_awaiting_approval() && run.past_return.is_none());
+            run.approval_request.as_ref().filter(|_| run.is_awaiting_approval() && run.point_of_no_return.is_none());
         let has_expired = open_request.is_some_and(|(_, request)| self.is_due_else_schedule(request.until));
         if has_expired {
             self.cancel(run.id, EXPIRY_MESSAGE);
@@ -82,7 +82,7 @@ impl crate::cell::Cell {
     pub fn is_request_renewable(&self, run: &Run, now: Time) -> bool {
         let response = self.run_response_and_subject(run).filter(|_| run.incident.is_some());
         response.is_some_and(|(response, _)| response.approval.is_renewed)
-            && run.past_return.is_none()
+            && run.point_of_no_return.is_none()
             && run.approval_time(now) < RENEWAL_MAX
     }
 }

@@ -9,7 +9,7 @@ impl Cell {
         let nodes = run.plan.nodes.keys();
         let pods = nodes.filter_map(|name| self.node(name.as_str())?.describe_stuck_pods(name));
         let damaged = self.damaged_members().into_iter();
-        let damaged = damaged.filter(|(name, _)| run.plan.destroyed.contains(name));
+        let damaged = damaged.filter(|(name, _)| run.plan.members_at_risk.contains(name));
         pods.chain(damaged.map(|(name, error)| {
             format!(
                 "{name} cannot start: {} Its data is moved aside and kept.",

@@ -76,7 +76,7 @@ impl RunExecutor<'_> {
             if run.plan.destroys == DestructionLevel::Data { &ApprovalSection::ALL } else { show };
         match self.request_or_check_approval(run, at, show) {
             ApprovalStatus::Given { digest, mut reachable } => {
-                let request = run.ask.iter().filter(|(step, _)| *step == at.path);
+                let request = run.approval_request.iter().filter(|(step, _)| *step == at.path);
                 reachable.extend(request.flat_map(|(_, request)| request.reachable.iter().cloned()));
                 let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
                 let is_operator_approved = run.approval.is_some() && step_made_last_request(run, at);
@@ -337,7 +337,7 @@ impl RunExecutor<'_> {
         run: &Run,
         probe: &Observation,
     ) -> Result<(), Failure> {
-        let rebuild_request = run.ask.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
+        let rebuild_request = run.approval_request.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
         let Some((_, request)) = rebuild_request else { return Ok(()) };
         let mut unrestored = self.draft.cell.unrestored_data(probe).into_iter();
         let Some(data) = unrestored.find(|data| !request.quarantined_members.contains(data.member)) else {
@@ -378,19 +378,19 @@ impl RunExecutor<'_> {
         let run_subject = self.draft.cell.subject_of_run(run);
         let guard_inputs = GuardInputs {
             destroys: run.plan.destroys,
-            destroyed: run.plan.destroyed.clone(),
+            destroyed: run.plan.members_at_risk.clone(),
             harm: self.draft.cell.harm_of(run.plan.destroys, &run.plan.steps),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
-            by_person: skip_approver_guards,
+            approver_decides: skip_approver_guards,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
-            despite_pause: run.plan.ordered.as_ref().and_then(|request| request.pause.clone()),
+            despite_pause: run.plan.manual_or_scheduled.as_ref().and_then(|request| request.overridden_pause.clone()),
             despite_maintenance: run.plan.overridden_maintenance_end(),
             only_reads: false, // A read-only playbook never requests approval.
-            of_domain: run_subject.guards_during_run(&self.draft.cell, run, skip_approver_guards),
+            component_guards: run_subject.guards_during_run(&self.draft.cell, run, skip_approver_guards),
         };
         guards::active_run_decision(
             &self.draft.cell,
-            run_subject.fault_domain(),
+            run_subject.component(),
             probe,
             &guard_inputs,
             self.draft.now,
@@ -399,7 +399,7 @@ impl RunExecutor<'_> {
 
     /// The current loss estimate for a rebuild from the chosen survivor.
     pub(super) fn estimate_loss(&self, chosen: Option<&SurvivorChoice>) -> Option<Loss> {
-        let SurvivorChoice { data: surviving_data, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
+        let SurvivorChoice { data: surviving_data, may_have_other_history: may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
         let cell = &self.draft.cell;
         let mut loss = if *may_be_foreign {
             Loss::with_unknown_bounds(surviving_data)
@@ -413,7 +413,7 @@ impl RunExecutor<'_> {
         // run has fenced the member, probes no longer show that data, so also use the locations recorded in the
         // approval request.
         let loss_in_request =
-            cell.state.runs.get(&self.run).and_then(|run| run.ask.as_ref()?.1.loss.as_ref());
+            cell.state.runs.get(&self.run).and_then(|run| run.approval_request.as_ref()?.1.loss.as_ref());
         loss.locations = cell.unrestored_data_locations();
         loss.locations.extend(loss_in_request.into_iter().flat_map(|loss| loss.locations.clone()));
         if !loss.locations.is_empty() {
@@ -432,7 +432,7 @@ impl RunExecutor<'_> {
         probe: &Observation,
         chosen: Option<&SurvivorChoice>,
     ) -> String {
-        let shown = run.ask.as_ref().map_or(&[][..], |(_, ask)| &ask.changes);
+        let shown = run.approval_request.as_ref().map_or(&[][..], |(_, ask)| &ask.changes);
         digest_with_changes(self.state_digest(run, probe, chosen), shown)
     }
 
@@ -495,7 +495,7 @@ pub(super) fn needs_approval_before(
     needs_approval_in_any_mode: bool,
 ) -> bool {
     let has_started = run.steps.get(&at.path).is_some_and(|step_run| step_run.started);
-    if !call.traits.changes.affects_cluster() || run.past_return.is_some() || has_started {
+    if !call.traits.changes.affects_cluster() || run.point_of_no_return.is_some() || has_started {
         return false;
     }
     if run.approval.is_some() {
@@ -547,10 +547,10 @@ fn members_on_reachable_hosts(probe: &Observation) -> BTreeSet<MemberName> {
 
 /// Whether the approval request showed the operator an objection to the run.
 fn request_showed_objection(run: &Run) -> bool {
-    run.ask.as_ref().is_some_and(|(_, request)| !request.reasons.is_empty())
+    run.approval_request.as_ref().is_some_and(|(_, request)| !request.reasons.is_empty())
 }
 
 /// Whether this step made the last approval request.
 fn step_made_last_request(run: &Run, at: &LocatedStep<'_>) -> bool {
-    run.ask.as_ref().is_some_and(|(step, _)| *step == at.path)
+    run.approval_request.as_ref().is_some_and(|(step, _)| *step == at.path)
 }

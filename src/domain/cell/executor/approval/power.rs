@@ -86,7 +86,7 @@ impl Cell {
     /// For each host that the run may switch off: its controller and power state, or that the state is unknown.
     pub(super) fn power_warnings(&self, run: &Run, now: Time) -> Vec<String> {
         let warn = |host: &HostName| {
-            let controller = self.machines().power_of(host.as_str())?.controller_entry();
+            let controller = self.machines().power_of(host.as_str())?.controller_and_machine();
             Some(match &self.power_reading(host, now)?.1.controller {
                 Ok(status) => format!(
                     "The run may cut the power of {host} without a shutdown. The host does not answer, and its \

@@ -104,7 +104,7 @@ fn cancellation_warning(cell: &Cell, run: &Run) -> Option<String> {
     let (previous, ..) = runs.iter().rfind(|(id, ..)| *id != run.id)?;
     let previous = cell.state.runs.get(previous).filter(|it| it.approval.is_some())?;
     let (Outcome::Cancelled, Some(cause), _) = previous.finished.as_ref()? else { return None };
-    (!previous.ask.as_ref()?.1.changes.is_empty()).then(|| {
+    (!previous.approval_request.as_ref()?.1.changes.is_empty()).then(|| {
         let cause = text::sentence(&cause.message);
         format!("The previous run was cancelled. {cause} If the fault has been fixed since, deny this request.")
     })
@@ -112,7 +112,7 @@ fn cancellation_warning(cell: &Cell, run: &Run) -> Option<String> {
 
 /// The failures of earlier steps that the run continued past.
 fn ignored_failures(run: &Run) -> impl Iterator<Item = String> {
-    run.steps.iter().filter_map(|(path, row)| match &row.stage {
+    run.steps.iter().filter_map(|(path, row)| match &row.status {
         StepStatus::Failed { failure, last: true } => Some(format!("{path}: {}", failure.message)),
         StepStatus::Failed { .. }
         | StepStatus::Started

@@ -25,7 +25,7 @@ impl StepGates<'_, '_> {
         let Some(mut change) = is_first_attempt.then(|| ObjectChange::in_state(before)).flatten() else {
             return Ok(before.clone());
         };
-        let approved_request = run.ask.as_ref().filter(|_| run.approval.is_some());
+        let approved_request = run.approval_request.as_ref().filter(|_| run.approval.is_some());
         let approved_change = run.approved_change(&at.path);
         if change.deletes.is_none() {
             let approved_change = approved_change.filter(|_| run.last_own_change(&change.uid).is_none());
@@ -65,7 +65,7 @@ impl StepGates<'_, '_> {
         let spec = self.executor.draft.cell.setup.catalogue.get(self.action.action.as_str());
         let is_deletion =
             spec.is_some_and(|it| it.describes_change && it.output.field(DELETED_FIELD).is_some());
-        let has_requested_approval = run.ask.as_ref().is_some_and(|(requesting_step, _)| *requesting_step == self.at.path);
+        let has_requested_approval = run.approval_request.as_ref().is_some_and(|(requesting_step, _)| *requesting_step == self.at.path);
         let has_cleanup = !step.undo.is_empty() || !step.finally.is_empty();
         is_deletion && !has_requested_approval && !has_cleanup && !step.irreversible
     }
@@ -73,7 +73,7 @@ impl StepGates<'_, '_> {
     /// Asks again for a deletion whose objects were not known when the run was approved.
     fn request_approval_of_deletion(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, .. } = *self;
-        if run.past_return.is_some() {
+        if run.point_of_no_return.is_some() {
             return Err(self.stop_for_conflict(
                 "Nothing was deleted, because the approval request could not list the objects. Move the step before \
                  the point of no return.",
@@ -93,7 +93,7 @@ impl StepGates<'_, '_> {
     fn stop_for_conflict(&mut self, why: &str) -> GateBlocked {
         let Self { run, at, .. } = *self;
         self.drop_prepared_call();
-        if run.has_changed(ChangeScope::affects_cluster) || run.past_return.is_some() {
+        if run.has_changed(ChangeScope::affects_cluster) || run.point_of_no_return.is_some() {
             self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::Conflict, why));
         } else {
             self.executor.cancel(run.id, why);

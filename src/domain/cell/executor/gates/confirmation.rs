@@ -7,7 +7,7 @@ impl StepGates<'_, '_> {
     /// Cancels a run that would act on an alert that no longer fires.
     pub(super) fn check_alert_current(&mut self) -> Result<(), GateBlocked> {
         let Self { run, action, .. } = *self;
-        if !action.traits.changes.affects_cluster() || run.past_return.is_some() {
+        if !action.traits.changes.affects_cluster() || run.point_of_no_return.is_some() {
             return Ok(());
         }
         let Some(why) = self.executor.why_alert_is_outdated(run) else { return Ok(()) };
@@ -30,7 +30,7 @@ impl StepGates<'_, '_> {
             return Ok(());
         };
         if !action.traits.changes.affects_cluster()
-            || run.past_return.is_some()
+            || run.point_of_no_return.is_some()
             || run.has_changed(ChangeScope::affects_cluster)
         {
             return Ok(());
@@ -39,7 +39,7 @@ impl StepGates<'_, '_> {
         if cell.is_fault_confirmed(response, &run_subject.subject, None, now) {
             return Ok(());
         }
-        let (_, why) = run_subject.fault_domain().verdict(cell, &run_subject.subject);
+        let (_, why) = run_subject.component().verdict(cell, &run_subject.subject);
         self.executor.cancel(run.id, &format!("The alert is no longer confirmed: {why}."));
         Err(GateBlocked::Changed)
     }

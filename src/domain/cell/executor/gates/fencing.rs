@@ -28,7 +28,7 @@ impl StepGates<'_, '_> {
     pub(super) fn check_fence(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
         let was_started = run.steps.get(&at.path).is_some_and(|step_run| step_run.started);
-        let needs_recheck = action.traits.fences || (action.traits.releases && was_started);
+        let needs_recheck = action.traits.fences || (action.traits.returns_member_to_service && was_started);
         if !needs_recheck || !(was_started || self.executor.work.was_interrupted) {
             return Ok(());
         }

@@ -15,7 +15,7 @@ impl StepGates<'_, '_> {
         let Self { run, at, action, .. } = *self;
         let can_request_approval = action.traits.changes.affects_cluster()
             && run.approval.is_none()
-            && run.past_return.is_none()
+            && run.point_of_no_return.is_none()
             && run.steps.get(&at.path).is_none_or(|step_run| !step_run.started);
         let mut calls =
             at.step.undo.iter().chain(&at.step.finally).map(|entry| &entry.call).chain([action]);

@@ -88,7 +88,7 @@ impl StepGates<'_, '_> {
         let begin_by = self.check_final_probe(target_read_at)?;
         self.recheck_disruption_budget()?;
         let Self { executor, run, at, action } = self;
-        let quiesced = if action.traits.quiesces {
+        let quiesced = if action.traits.takes_member_out_of_service {
             executor.readings_before_quiesce(run, at, call)?
         } else {
             None
@@ -105,8 +105,8 @@ impl StepGates<'_, '_> {
     /// the cluster may be working on its members. A non-destructive run is cancelled only before its first change.
     fn check_run_still_allowed(&mut self) -> Result<(), GateBlocked> {
         let Self { run, action, .. } = *self;
-        if run.past_return.is_some()
-            || self.executor.draft.cell.subject_of_run(run).about.is_of_kubernetes()
+        if run.point_of_no_return.is_some()
+            || self.executor.draft.cell.subject_of_run(run).about.is_repaired_through_kubernetes()
         {
             return Ok(());
         }

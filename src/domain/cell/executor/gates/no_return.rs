@@ -15,7 +15,7 @@ impl StepGates<'_, '_> {
     pub(super) fn check_final_probe(&mut self, since: Time) -> Result<Option<Time>, GateBlocked> {
         let Self { run, at, .. } = *self;
         // A retry of the irreversible step is not checked again, because the run can no longer roll back.
-        if !at.step.irreversible || run.past_return.as_ref() == Some(&at.path) {
+        if !at.step.irreversible || run.point_of_no_return.as_ref() == Some(&at.path) {
             return Ok(None);
         }
         let probe = self.executor.final_probe(since).ok_or(GateBlocked::Waiting)?;
@@ -31,7 +31,7 @@ impl StepGates<'_, '_> {
     /// first attempt.
     pub(super) fn check_no_second_cluster(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, .. } = *self;
-        let is_retry_of_rebuilt_start = run.past_return.as_ref() == Some(&at.path) && run.built.is_some();
+        let is_retry_of_rebuilt_start = run.point_of_no_return.as_ref() == Some(&at.path) && run.built_cluster_id.is_some();
         let step_run = run.steps.get(&at.path).filter(|_| is_retry_of_rebuilt_start);
         let Some((first_attempt_at, survivor)) =
             step_run.and_then(|step_run| Some((step_run.started_at, RunExecutor::chosen_survivor(run)?.member)))

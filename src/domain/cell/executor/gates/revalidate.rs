@@ -52,7 +52,7 @@ impl StepGates<'_, '_> {
             run.approval.is_some()
                 && run.last_approval_digest().is_none()
                 && !run.has_changed(ChangeScope::affects_cluster)
-                && !self.executor.draft.cell.subject_of_run(run).about.is_of_kubernetes()
+                && !self.executor.draft.cell.subject_of_run(run).about.is_repaired_through_kubernetes()
         };
         if !changes_cluster(at.step) || !(self.executor.work.was_interrupted || was_approved_without_step()) {
             return Ok(());
@@ -60,7 +60,7 @@ impl StepGates<'_, '_> {
         let step_runs =
             || run.steps.iter().filter_map(|(path, step_run)| Some((path, step_run, run.plan.step(path)?)));
         let started_changes = step_runs().filter(|(_, step_run, step)| {
-            step_run.started && step_run.stage != StepStatus::Disproved && changes_cluster(step)
+            step_run.started && step_run.status != StepStatus::Disproved && changes_cluster(step)
         });
         let last_started_change = started_changes.map(|(_, step_run, _)| step_run.order).max();
         let finished_changes = step_runs().filter(|(_, step_run, step)| step_run.output().is_some() && changes_cluster(step));
@@ -94,7 +94,7 @@ impl StepGates<'_, '_> {
             let why = format!(
                 "step {path} no longer holds. Check whether someone else has repaired the cluster. {message}"
             );
-            if run.past_return.is_none() {
+            if run.point_of_no_return.is_none() {
                 self.executor.cancel(run.id, &why);
             } else {
                 self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
@@ -142,7 +142,7 @@ impl StepGates<'_, '_> {
         let Self { run, at, action, .. } = *self;
         if !action.traits.changes.affects_cluster()
             || at.step.irreversible
-            || self.executor.draft.cell.subject_of_run(run).about.is_of_kubernetes()
+            || self.executor.draft.cell.subject_of_run(run).about.is_repaired_through_kubernetes()
         {
             return Ok(None);
         }

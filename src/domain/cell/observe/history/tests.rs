@@ -47,14 +47,14 @@ fn serving(revision: i64, marks: Option<[&str; 3]>) -> VerdictCase {
 }
 
 fn with_read(mut case: VerdictCase, change: impl FnOnce(&mut QuorumRead)) -> VerdictCase {
-    change(case.evidence.voters.as_mut().unwrap());
+    change(case.evidence.quorum_read.as_mut().unwrap());
     case
 }
 
 /// Adds hashes to a probe. `hash` is the one at revision 100.
 fn with_hashes(mut case: VerdictCase, hash: i64) -> VerdictCase {
     let earlier = StoreHash { revision: 100, compact_revision: -1, hash };
-    let revision = case.evidence.voters.as_ref().unwrap().revision;
+    let revision = case.evidence.quorum_read.as_ref().unwrap().revision;
     let (hash, version) = (StoreHash { revision, ..earlier }, "3.5.16".into());
     let latest = HistoryCheckpoint { at: NOW, hash, version };
     case.evidence.hashes = Some(Box::new(HistoryHashes { earlier: Some(earlier), latest }));
@@ -101,7 +101,7 @@ fn doubt_outlasts_its_sign() {
         let cell = after([before, changed, serving(100, None), serving(150, None)]);
         assert_eq!((signs(&cell), is_trusted(&cell)), (vec![sign], false));
         assert_eq!(cell.state.backup_pins(at(30).after(DAY * 400)), [at(0), at(10)], "{sign:?}");
-        assert_eq!(cell.probes.last_known.as_ref().unwrap().voters.revision, 100);
+        assert_eq!(cell.probes.last_known.as_ref().unwrap().quorum_read.revision, 100);
         assert!(cell.state.losses.is_empty() && cell.describe_new_history().is_some());
     }
 }

@@ -27,7 +27,7 @@ pub(in crate::cell) fn member_join_commands(
     member: &str,
     now: Time,
 ) -> Vec<String> {
-    let Some(point_of_no_return) = &run.past_return else { return Vec::new() };
+    let Some(point_of_no_return) = &run.point_of_no_return else { return Vec::new() };
     let (parent, mut walker) = (point_of_no_return.scope(), Walker::new(cell, &run.plan, run.id));
     walker.lister.is_preview = false;
     let scope = Scope::new(cell, known_variables(run, &parent, cell), now);
@@ -46,12 +46,12 @@ pub(in crate::cell) fn member_join_commands(
 /// The commands that start a member of the rebuilt cluster, derived from the step at the point of no return. Empty if
 /// that step starts no member.
 pub(in crate::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> Vec<String> {
-    let step = run.past_return.as_ref().and_then(|path| run.plan.step(path));
+    let step = run.point_of_no_return.as_ref().and_then(|path| run.plan.step(path));
     let Some(StepKind::Action(action)) = step.map(|step| &step.kind) else { return Vec::new() };
-    if !action.traits.releases {
+    if !action.traits.returns_member_to_service {
         return Vec::new();
     }
-    let begun = run.past_return.as_ref().and_then(|path| run.steps.get(path));
+    let begun = run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path));
     let own = begun.filter(|record| action.traits.member_argument(&record.args) == Some(member));
     let own = own.map(|record| args_from_json(&record.args));
     let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
@@ -67,7 +67,7 @@ pub(in crate::cell) fn cleanup_entry_commands(
     entry: &CleanupEntry,
     now: Time,
 ) -> Vec<String> {
-    let started = run.entries.get(key).filter(|record| record.started);
+    let started = run.cleanup_entries.get(key).filter(|record| record.started);
     let args = if let Some(record) = started {
         args_from_json(&record.args)
     } else {

@@ -67,7 +67,7 @@ pub(in crate::cell) fn predict_remaining(
     let mut walker = Walker { run: Some((run, from)), ..Walker::new(cell, &run.plan, run.id) };
     // The innermost playbook comes first, then its callers.
     let enclosing_scopes = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
-    for path in enclosing_scopes.filter(|path| path.is_root() || run.calls.contains_key(path)) {
+    for path in enclosing_scopes.filter(|path| path.is_root() || run.call_params.contains_key(path)) {
         let mut values = values::variables_in_scope(run, &path);
         add_etcd_variables(&mut values, probe);
         walker.walk_steps(
@@ -81,7 +81,7 @@ pub(in crate::cell) fn predict_remaining(
 
 /// The commands of a run's open request. Earlier releases stored no phases, so those are predicted again.
 pub fn requested_commands(run: &Run, cell: &Cell, now: Time) -> Option<CommandListing> {
-    let (path, request) = run.ask.as_ref()?;
+    let (path, request) = run.approval_request.as_ref()?;
     let lacks_phases = request.listing.phases.is_empty() && !request.listing.lines.is_empty();
     Some(match cell.last_observation().filter(|_| lacks_phases) {
         Some(probe) => predict_remaining(run, path, cell, probe, now).listing,
@@ -108,7 +108,7 @@ fn expected_survivor(plan: &Plan, cell: &Cell) -> Option<(String, Value)> {
 
 fn find_choose_survivor_step(steps: &[Step]) -> Option<&Step> {
     let chooses =
-        |step: &Step| matches!(&step.kind, StepKind::Action(action) if action.traits.chooses);
+        |step: &Step| matches!(&step.kind, StepKind::Action(action) if action.traits.selects_survivor);
     steps.iter().find_map(|step| {
         if chooses(step) { Some(step) } else { find_choose_survivor_step(nested_steps(step)?) }
     })

@@ -192,7 +192,7 @@ impl Outcomes {
         };
         // A failed notification does not end the run.
         let only_affects_notifications =
-            matches!(&step.kind, StepKind::Action(call) if call.traits.is_incidental);
+            matches!(&step.kind, StepKind::Action(call) if call.traits.only_affects_notifications);
         if only_affects_notifications
             || prediction.conditions.iter().any(|when| when.may_change || self.has_waited)
         {
@@ -271,7 +271,7 @@ impl Outcomes {
         expr: &Expr,
         scope: &Scope,
     ) -> (EvaluatedCondition, Option<Value>) {
-        let Trace { value, readings, is_cut, holes, roots } = scope.trace(expr);
+        let Trace { value, readings, is_truncated: is_cut, holes, roots } = scope.trace(expr);
         let readings = readings.iter().map(|(path, found)| match found {
             Some(found) => format!("{path} = {}", format_truncated(found)),
             None => format!("{path} is absent"),

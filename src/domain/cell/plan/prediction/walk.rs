@@ -73,7 +73,7 @@ impl<'a> Walker<'a> {
 
     fn walk_step(&mut self, step: &Step, path: &Path, mut scope: Scope) {
         if let Some((run, from)) = self.run
-            && (run.items.contains_key(path) || run.calls.contains_key(path))
+            && (run.foreach_items.contains_key(path) || run.call_params.contains_key(path))
         {
             // Of the loops and calls that have begun, only a loop around the present step has anything left here.
             if let StepKind::Foreach { item, steps, .. } = &step.kind
@@ -156,14 +156,14 @@ impl<'a> Walker<'a> {
     fn walk_cleanup(&mut self, steps: &[Step], step: &Step, path: &Path, scope: &Scope) {
         let step_run = self.run.and_then(|(run, _)| run.steps.get(path));
         let has_done_nothing = step_run.is_some_and(|step_run| {
-            matches!(step_run.stage, StepStatus::Skipped | StepStatus::Done { changed: false, .. })
+            matches!(step_run.status, StepStatus::Skipped | StepStatus::Done { changed: false, .. })
         });
         if has_done_nothing || !self.lister.is_preview {
             return;
         }
         for (index, entry) in step.finally.iter().enumerate() {
             let key = EntryKey { step: path.clone(), list: CleanupList::Finally, index };
-            let has_begun = self.run.is_some_and(|(run, _)| run.entries.contains_key(&key));
+            let has_begun = self.run.is_some_and(|(run, _)| run.cleanup_entries.contains_key(&key));
             if !has_begun && !scope.is_ruled_out(entry.when.as_ref()) {
                 let of_step = scope.undecided_condition(step.when.as_ref()).filter(|_| step_run.is_none());
                 let when = scope.undecided_condition(entry.when.as_ref()).or(of_step);

@@ -26,12 +26,12 @@ fn healthy_reports() -> HostReportsFixture {
             holder: crate::etcd::health::certificate::CertificateHolder::Other,
         };
         let seen = HostReport {
-            runs: Some(true),
-            is_blank: false,
+            is_running: Some(true),
+            has_no_data: false,
             hang_cause: None,
             write_ms: Some(3),
             certificate: Some(certificate("/tls/peer.crt")),
-            authority: Some(certificate("/tls/ca.crt")),
+            peer_ca: Some(certificate("/tls/ca.crt")),
             peers: BTreeMap::new(),
             peer_connections: others
                 .map(|other| (other.into(), PeerConnectResult::Open { ms: 1 }))
@@ -59,7 +59,7 @@ impl HostReportsFixture {
     }
 
     fn diagnosis_text(&self) -> String {
-        diagnose(&sample::cluster(["m1", "m2", "m3"]), &self.0, NOW).page
+        diagnose(&sample::cluster(["m1", "m2", "m3"]), &self.0, NOW).full_report
     }
 
     /// Checks that the first line of the diagnosis contains all `words`. It must start with "No leader can be elected"
@@ -104,7 +104,7 @@ fn reports_connection_direction_and_failure() {
     one.check_first_line(false, &["between the peer ports of m3 (", ") and m1 (", "is refused"]);
     // m1 is stopped, and the other two can connect in one direction only.
     let half = healthy_reports()
-        .edit_report("m1", |host| host.report.runs = Some(false))
+        .edit_report("m1", |host| host.report.is_running = Some(false))
         .set_connections(&["m2>m3"], &closed(PeerConnectFailure::Dropped));
     half.check_first_line(false, &["m1 is not running", "etcd-start-members"]);
     let line = "Also: m2 does not reach the peer port of m3 (";
@@ -159,7 +159,7 @@ fn reports_each_certificate_fault_once() {
 
     // Go also checks the validity period of the CA certificate.
     let over = |host: &mut TimedHostReport| {
-        host.report.authority.as_mut().unwrap().until = days_from_now(-2);
+        host.report.peer_ca.as_mut().unwrap().until = days_from_now(-2);
     };
     let fixture =
         healthy_reports().edit_report("m1", over).edit_report("m2", over).edit_report("m3", over);
@@ -192,7 +192,7 @@ fn skew_matters_only_for_certificates() {
     // expiry is judged by the hosts' time.
     let behind = |fixture: HostReportsFixture, name| {
         fixture.edit_report(name, |host| {
-            (host.ahead_ms, host.report.authority) = (10 * DAY_MS, None);
+            (host.ahead_ms, host.report.peer_ca) = (10 * DAY_MS, None);
         })
     };
     let fixture = behind(behind(behind(healthy_reports(), "m1"), "m2"), "m3");
@@ -237,7 +237,7 @@ fn reports_hung_and_slow_members() {
 fn never_advises_starting_empty_member() {
     let fixture = healthy_reports()
         .edit_report("m1", |host| {
-            (host.report.runs, host.report.is_blank) = (Some(false), true);
+            (host.report.is_running, host.report.has_no_data) = (Some(false), true);
         })
         .edit_report("m2", |host| host.report.hang_cause = Some("it is stopped".into()));
     let page = fixture.diagnosis_text();

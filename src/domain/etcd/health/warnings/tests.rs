@@ -37,7 +37,7 @@ fn inventory() -> Etcd {
 fn observation(case: &VerdictCase) -> Observation {
     Observation {
         evidence: case.evidence.clone(),
-        remembered: RetainedReadings::default(),
+        retained_readings: RetainedReadings::default(),
         judgement: case.assess(),
         survivor: None,
         loss: None,
@@ -150,7 +150,7 @@ fn certificate_is_due_near_expiry() {
 #[test]
 fn name_warning_exempts_custom_commands() {
     let (mut inventory, mut case) = (inventory(), healthy_case());
-    let listed = Arc::make_mut(&mut case.evidence.voters.as_mut().unwrap().members);
+    let listed = Arc::make_mut(&mut case.evidence.quorum_read.as_mut().unwrap().members);
     listed.get_mut("m3").unwrap().name = "etcd3".into();
     assert_eq!(warning_texts(&inventory, &case), Vec::<String>::new());
     inventory.members[2].service = crate::inventory::Service::StaticPod("/etcd.yaml".into());

@@ -16,7 +16,7 @@ fn at_second(seconds: i64) -> Time {
 fn with_wal_marks(mark: &str) -> RetainedReadings {
     let marks =
         THREE_MEMBERS.iter().map(|name| (MemberName::from(*name), mark.to_owned())).collect();
-    RetainedReadings { marks, ..RetainedReadings::default() }
+    RetainedReadings { wal_identities: marks, ..RetainedReadings::default() }
 }
 
 /// A read that began at this second and took no time.
@@ -56,8 +56,8 @@ fn a_recovery_begins_an_epoch() {
         1,
     );
     assert_eq!(recovered.epoch, Epoch { cluster_id: CLUSTER_ID, recoveries: 1 });
-    assert_eq!((recovered.reads.as_slice(), recovered.highest), (&[(at_second(30), 60)][..], 60));
-    assert_eq!(recovered.marks, with_wal_marks("b").marks);
+    assert_eq!((recovered.reads.as_slice(), recovered.highest_revision), (&[(at_second(30), 60)][..], 60));
+    assert_eq!(recovered.wal_identities, with_wal_marks("b").wal_identities);
 }
 
 /// A read from emptied members must not overwrite the last known state, even if they have the old IDs.
@@ -110,7 +110,7 @@ fn new_member_id_drops_mark() {
         at_second(10),
         0,
     );
-    assert_eq!(row.marks.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["m1"]);
+    assert_eq!(row.wal_identities.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["m1"]);
 }
 
 /// Covers requirement E14 (tests/README.md).
@@ -194,12 +194,12 @@ fn renames_members_by_peer_url() {
             peer: format!("http://{peer}:2380/"),
             ..template.clone()
         };
-        Arc::make_mut(&mut row.voters.members).get_mut("http://m3:2380").unwrap().peer_urls =
+        Arc::make_mut(&mut row.quorum_read.members).get_mut("http://m3:2380").unwrap().peer_urls =
             vec!["http://M3:2380".into()];
         row.rename_to_match_inventory(&peers.map(one), config_hashes);
-        let marks = row.marks.iter().map(|(name, mark)| format!("{name} {mark}"));
+        let marks = row.wal_identities.iter().map(|(name, mark)| format!("{name} {mark}"));
         (
-            row.voters.members.keys().map(ToString::to_string).collect::<Vec<_>>(),
+            row.quorum_read.members.keys().map(ToString::to_string).collect::<Vec<_>>(),
             marks.collect::<Vec<_>>(),
         )
     };
@@ -228,7 +228,7 @@ fn giving_up_majority_needs_intent() {
     let (two, one) =
         (quorum_read_of(&THREE_MEMBERS[..2], 100), quorum_read_of(&THREE_MEMBERS[..1], 100));
     let other = QuorumRead { cluster_id: EtcdId(7), ..quorum_read_of(&THREE_MEMBERS, 100) };
-    assert_eq!([count(&row.voters, true), count(&two, false)], [0, 1]);
+    assert_eq!([count(&row.quorum_read, true), count(&two, false)], [0, 1]);
     assert_eq!([count(&one, false), count(&one, true)], [0, 2]);
     assert_eq!([count(&other, false), count(&other, true)], [0, 3]);
     let long = LastKnownState {
@@ -251,7 +251,7 @@ fn moved_entry_needs_new_url() {
         source_trust: SmallMap::default(),
         ..last_known_state(&THREE_MEMBERS, 100)
     };
-    let listed = row.voters.members["m1"].peer_urls[0].clone();
+    let listed = row.quorum_read.members["m1"].peer_urls[0].clone();
     let (alias, new) = (entry("http://alias:1"), entry("http://new:1"));
     row.peer_url_mismatches = row.peer_url_mismatches(std::slice::from_ref(&alias));
     assert_eq!(

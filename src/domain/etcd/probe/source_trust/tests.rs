@@ -29,7 +29,7 @@ fn healthy_case(readings: &MemberReadingsBuilder) -> VerdictCase {
 /// The last known state that quorate stores after this probe.
 fn state_after_probe(case: &VerdictCase) -> LastKnownState {
     let report = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
-    let set = case.evidence.voters.clone().unwrap();
+    let set = case.evidence.quorum_read.clone().unwrap();
     LastKnownState::from_quorum_read(None, set, report, NOW, 0)
 }
 
@@ -64,7 +64,7 @@ fn with_data_on_volume(
     let mut data = readings.0.data.value().unwrap().clone();
     let file_system = FileSystemId::Lasting(name.into());
     data.volumes = vec![Volume { mount: mount.into(), file_system }];
-    data.attached = attached.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
+    data.attached_file_systems = attached.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
     readings.0.data = known_reading(data);
     readings
 }
@@ -276,7 +276,7 @@ fn reboot_invalidates_temporary_volume_id() {
         let mut data = readings.0.data.value().unwrap().clone();
         let file_system = FileSystemId::Passing(format!("overlay 7, boot {boot}"));
         data.volumes = vec![Volume { mount: "/".into(), file_system }];
-        data.attached = Some(Vec::new());
+        data.attached_file_systems = Some(Vec::new());
         readings.0.data = known_reading(data);
         readings
     };
@@ -306,7 +306,7 @@ fn foreign_readings_earn_no_trust() {
         pid: 7,
         started_at: Some(NOW),
         argv: argv.iter().map(|attestation| (*attestation).to_owned()).collect(),
-        takes_none: false,
+        is_not_accepting_connections: false,
         forces: None,
         clients: Vec::new(),
     };
@@ -353,7 +353,7 @@ fn foreign_process_and_data_are_ignored() {
         pid: 7,
         started_at: Some(NOW),
         argv: vec!["etcd".into(), "--name=m1".into()],
-        takes_none: false,
+        is_not_accepting_connections: false,
         forces: None,
         clients: Vec::new(),
     }));
@@ -400,7 +400,7 @@ fn trust_binds_to_member_id() {
     let mut set = quorum_read_of(&ALL_MEMBERS, 100);
     Arc::make_mut(&mut set.members).get_mut("m3").unwrap().id = EtcdId(33);
     let mut case = no_quorum_case(&stopped_member()).with_member("m2", serving_readings());
-    case.evidence.voters = Some(set.clone());
+    case.evidence.quorum_read = Some(set.clone());
     let heard = discard_untrusted_readings(case.evidence, Some(&seen), &no_attestations());
     assert_eq!(heard.members["m3"].process.cause(), Some(UnknownReadingCause::Unearned));
     let next =
@@ -514,8 +514,8 @@ fn majority_on_new_volumes_is_untrusted() {
     let pod = |volume: &str| {
         let mut readings = with_data_on_volume(serving_readings(), "claim", volume, None);
         let data = DataDirReading {
-            unopened: true,
-            mark: Some(volume.into()),
+            is_only_volume_checked: true,
+            wal_identity: Some(volume.into()),
             ..readings.0.data.value().unwrap().clone()
         };
         readings.0.data = known_reading(data);

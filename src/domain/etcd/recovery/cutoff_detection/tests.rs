@@ -162,7 +162,7 @@ fn attestation_time_sets_cutoff() {
     );
     assert_eq!(cutoff_after_probe(&attestation(Some(-12))), Some(at_second(-12)));
     let mut early = attestation(Some(-12));
-    early.observed.as_mut().unwrap().voters.began = at_second(-11);
+    early.observed.as_mut().unwrap().quorum_read.began = at_second(-11);
     assert_eq!(cutoff_after_probe(&early), Some(NOW), "a majority answered after that");
 }
 
@@ -347,7 +347,7 @@ fn only_voters_confirm_promotion() {
                 unknown_reading(UnknownReadingCause::Tls)
             };
         }
-        row.clone().with_promoted_learners(&case.evidence, &[]).voters.voters().count()
+        row.clone().with_promoted_learners(&case.evidence, &[]).quorum_read.voters().count()
     };
     assert_eq!([voters_by("m3"), voters_by("m1")], [2, 3]);
 }

@@ -39,8 +39,8 @@ fn state_after_reads(seen: &[(i64, i64, i64)]) -> LastKnownState {
 
 fn with_write_cutoff(row: LastKnownState, at: Time) -> LastKnownState {
     let closed = vec!["m2".into(), "m3".into()];
-    let (revision, elections) = (row.highest, SmallMap::default());
-    let ended = WriteCutoff { at, closed, is_final: true, revision, elections, elected: None };
+    let (revision, elections) = (row.highest_revision, SmallMap::default());
+    let ended = WriteCutoff { at, non_writing_voters: closed, is_final: true, revision, leader_changes: elections, last_election_seen_at: None };
     LastKnownState { write_cutoff: Some(ended), ..row }
 }
 
@@ -207,7 +207,7 @@ fn enough_wals_prove_no_loss() {
         "more was seen than the logs hold"
     );
     let five = LastKnownState {
-        voters: quorum_read_of(&["m1", "m2", "m3", "m4", "m5"], 160),
+        quorum_read: quorum_read_of(&["m1", "m2", "m3", "m4", "m5"], 160),
         ..state_after_outage()
     };
     let two = survivor_with_wals(200, &[("m1", 180), ("m3", 200)]);
@@ -241,7 +241,7 @@ fn budget_limits_revisions_or_window() {
 fn newer_learner_exceeds_any_budget() {
     let all = Some(LossBudget::Window(Duration::MAX));
     let with = |revision| LastKnownState {
-        learners: [("m4".into(), revision)].into(),
+        learner_revisions: [("m4".into(), revision)].into(),
         ..state_after_outage()
     };
     let behind = Loss::estimate(&with(160), with_rate_limit(50), &survivor_at(160));

@@ -169,7 +169,7 @@ fn emptied_voters_count_as_gone() {
     let judgement = check_verdict(&read, &lost_verdict(&["m1"], true));
     assert!(!judgement.voters_current);
     assert!(judgement.reason.contains("a different history"), "{}", judgement.reason);
-    assert!(judgement.readings_to_retain(&read.evidence, &read.quiesced).marks.is_empty());
+    assert!(judgement.readings_to_retain(&read.evidence, &read.quiesced).wal_identities.is_empty());
 
     // m2 and m3 report revision 1, but their hosts cannot be probed. The loss must not count as permanent, because the
     // old data may be on an unmounted volume.
@@ -215,7 +215,7 @@ fn new_directory_can_be_harmless() {
         healthy_case().with_member("m3", marked(60).with_id(EtcdId(33))).with_quorum_read(set);
     let judgement = check_verdict(&renewed, &Quorum::Healthy);
     assert_eq!(
-        judgement.readings_to_retain(&renewed.evidence, &renewed.quiesced).marks
+        judgement.readings_to_retain(&renewed.evidence, &renewed.quiesced).wal_identities
             [&MemberName::from("m3")],
         "new"
     );
@@ -435,7 +435,7 @@ fn quiet_is_proven_or_unknown() {
     let deaf = || {
         let mut readings = unresponsive_member();
         let process = readings.0.process.value().cloned().flatten().unwrap();
-        readings.0.process = Reading::known(Some(Process { takes_none: true, ..process }), NOW, 1);
+        readings.0.process = Reading::known(Some(Process { is_not_accepting_connections: true, ..process }), NOW, 1);
         readings
     };
     for (readings, quiet) in [

@@ -44,12 +44,12 @@ pub(super) fn catalogue() -> Catalogue {
             output: Type::Any,
             timeout: Duration::from_secs(seconds),
             fences,
-            quiesces: fences || name == "etcd.data_in",
-            releases: name == "host.service.start",
-            chooses: name == "etcd.choose_survivor",
-            builds: name == "etcd.restore",
+            takes_member_out_of_service: fences || name == "etcd.data_in",
+            returns_member_to_service: name == "host.service.start",
+            selects_survivor: name == "etcd.choose_survivor",
+            builds_cluster: name == "etcd.restore",
             promotes: name == "etcd.member_promote",
-            is_final: name == "etcd.member_remove",
+            has_no_rollback: name == "etcd.member_remove",
             ..ActionSpec::new(name, changes, on_resume, "")
         };
         (name, spec)

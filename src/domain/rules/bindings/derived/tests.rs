@@ -177,9 +177,9 @@ fn stored_variables_are_completed() {
         ("etcd".to_owned(), Value::from_json(&etcd).unwrap()),
         ("hosts".to_owned(), Value::from_json(&json!({"up": {"reachable": true}})).unwrap()),
     ]);
-    stored = completed(&stored).into_owned();
+    stored = with_derived_fields(&stored).into_owned();
     stored.remove("hosts");
-    assert_eq!(completed(&stored)["etcd"].to_json()["reachable"], json!(["m"]));
+    assert_eq!(with_derived_fields(&stored)["etcd"].to_json()["reachable"], json!(["m"]));
 }
 
 #[test]
@@ -190,6 +190,6 @@ fn old_records_gain_capabilities() {
     ] {
         let cluster = Value::from_json(&json!({"etcd": {"layout": layout}})).unwrap();
         let stored = BTreeMap::from([("cluster".to_owned(), cluster)]);
-        assert_eq!(completed(&stored)["cluster"].to_json()["etcd"]["capabilities"], expected);
+        assert_eq!(with_derived_fields(&stored)["cluster"].to_json()["etcd"]["capabilities"], expected);
     }
 }

@@ -152,7 +152,7 @@ fn trace_omits_huge_readings() {
     let trace = expr.unwrap().trace(&bindings(), &|_| false);
     assert_eq!(trace.value, Ok(Value::Bool(true)));
     let paths: Vec<_> = trace.readings.iter().map(|(path, _)| path.as_str()).collect();
-    assert_eq!((paths, trace.is_cut), (vec!["t"], true));
+    assert_eq!((paths, trace.is_truncated), (vec!["t"], true));
 }
 
 #[test]

@@ -41,8 +41,7 @@ const VERIFY_POLL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub struct Callees {
     /// The playbooks that have been parsed successfully.
-    #[deprecated(note = "RENAME parsed")]
-    pub read: BTreeMap<PlaybookName, Arc<Playbook>>,
+    pub parsed: BTreeMap<PlaybookName, Arc<Playbook>>,
     /// The call cycle of each playbook that is part of one.
     pub cycles: BTreeMap<PlaybookName, Vec<PlaybookName>>,
     /// The names of all playbooks, including those with errors.
@@ -88,18 +87,18 @@ impl StepParser<'_, '_> {
         let Some(callee) = self.resolve_callee(name, &name_node.span) else { return (None, None) };
         let with = self.parse_call_params(with, &callee, &name_node.span, scope);
         self.check_call_safety(&callee, &name_node.span, enclosing, on_error);
-        self.safety_facts.is_after_approval |= is_unconditional && callee.outline.has_unconditional_approval;
+        self.safety_facts.is_after_approval |= is_unconditional && callee.summary.has_unconditional_approval;
         let kind = with.map(|with| StepKind::Call {
             playbook: callee.name.clone(),
             with,
             params: callee.params.clone(),
             steps: steps_with_verify(&callee),
         });
-        (kind, Some(ControlStepTypes::new(callee.outline.output.clone(), [])))
+        (kind, Some(ControlStepTypes::new(callee.summary.output.clone(), [])))
     }
 
     fn resolve_callee(&mut self, name: &str, span: &Range<usize>) -> Option<Arc<Playbook>> {
-        if let Some(callee) = self.callees.read.get(name) {
+        if let Some(callee) = self.callees.parsed.get(name) {
             return Some(callee.clone());
         }
         let known: Vec<&str> = self.callees.names.iter().map(String::as_str).collect();
@@ -180,7 +179,7 @@ impl StepParser<'_, '_> {
         enclosing: EnclosingLoops,
         on_error: OnError,
     ) {
-        let summary = &callee.outline;
+        let summary = &callee.summary;
         if callee.destroys > self.destroys {
             let message = format!(
                 "{} declares `destroys: {}`, but its caller does not",

@@ -106,7 +106,7 @@ impl PlaybookSafetyFacts {
         span: &Range<usize>,
         sink: &mut DiagnosticSink<'_>,
     ) {
-        let builds_cluster = |step: &&Step| matches!(&step.kind, StepKind::Action(call) if call.traits.builds);
+        let builds_cluster = |step: &&Step| matches!(&step.kind, StepKind::Action(call) if call.traits.builds_cluster);
         let Some(StepKind::Action(restore)) = steps.iter().find(builds_cluster).map(|step| &step.kind) else {
             return;
         };

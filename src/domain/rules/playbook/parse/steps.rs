@@ -261,7 +261,7 @@ impl StepParser<'_, '_> {
         let irreversible = self.parse_flag(options.irreversible);
         let on_error = self.parse_on_error(options.on_error, irreversible);
         let on_error =
-            if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
+            if spec.only_affects_notifications && !irreversible { OnError::Continue } else { on_error };
         self.check_action_safety_rules(
             key,
             spec,
@@ -326,7 +326,7 @@ impl StepParser<'_, '_> {
                 let message = "the undo of an irreversible step never runs";
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
-        } else if spec.is_final
+        } else if spec.has_no_rollback
             && !self.safety_facts.is_past_no_return
             && !self.safety_facts.has_unparsed_step
         {
@@ -334,7 +334,7 @@ impl StepParser<'_, '_> {
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
-        self.safety_facts.chose_survivor |= spec.chooses;
+        self.safety_facts.chose_survivor |= spec.selects_survivor;
         self.safety_facts.finds_corrupt_member |=
             spec.role == Some(crate::rules::action::Role::FindCorrupt);
         let fences = spec.fences && !self.safety_facts.has_unparsed_step;
@@ -384,7 +384,7 @@ impl StepParser<'_, '_> {
     /// Marks the playbook as unsafe if an action builds a new cluster and the playbook does not declare
     /// `destroys: data`. The data loss guards depend on that declaration.
     fn check_destroys_declared(&mut self, key: &Key, spec: &ActionSpec) {
-        if spec.builds && self.destroys != DestructionLevel::Data {
+        if spec.builds_cluster && self.destroys != DestructionLevel::Data {
             let message =
                 format!("{} can lose data, which the playbook does not declare", spec.name);
             let help = "write `destroys: data` in the spec";

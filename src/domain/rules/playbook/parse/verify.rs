@@ -83,7 +83,7 @@ fn read_before_substitution(
         let (that, message) = check.compile(scope, sink)?;
         return Some((that, Some(message)));
     };
-    let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_in?)))?;
+    let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_argument?)))?;
     let query = read_query(query, &scope.schema(), sink);
     let retry = retry.map_or_else(
         || Retry { attempts: QUERY_ATTEMPTS, delay: QUERY_DELAY, on: Vec::new() },

@@ -77,7 +77,7 @@ fn render_result(cell: &Cell, playbook: &str, measurement: Option<String>, now: 
             @if let Some(measurement) = measurement { ", " (measurement) }
             @if is_overdue { " " span.badge.warn { "Overdue" } }
             @if is_of_former_history { " " span.badge.warn { "Before the last rebuild or restore" } }
-            @if last.is_some_and(|last| last.failed_at.is_some()) { " " span.badge.bad { "Last attempt failed" } }
+            @if last.is_some_and(|last| last.failed_step.is_some()) { " " span.badge.bad { "Last attempt failed" } }
             small {
                 a href={ "/ui/runs?cluster=" (cluster) "&playbook=" (percent_encode(playbook)) } { (playbook) }
                 @if let Some(every) = every { " runs every " (text::duration(every)) "." } @else { " is not scheduled." }

@@ -86,7 +86,7 @@ pub(crate) fn health_card(cell: &Cell, window: &ChartWindow<'_>) -> Markup {
     let (history, now) = (&cell.state.health_history, window.until);
     let current = cell.state.health.iter().map(|(part, it)| UnhealthyPeriod::new(part, it, now));
     let mut periods: Vec<_> = current.chain(history.periods.iter().cloned()).collect();
-    periods.retain(|it| it.until > window.from && bars.contains(&bar_name(&it.part)));
+    periods.retain(|it| it.until > window.from && bars.contains(&bar_name(&it.component)));
     periods.sort_by_key(|it| Reverse((it.until, it.from)));
     let has_single_voter =
         cell.last_observation().is_some_and(|it| it.judgement.quorum.label() == "single");
@@ -121,12 +121,12 @@ fn bar_name(part: &ClusterComponent) -> &'static str {
 
 /// The colour of a period. As in a cluster's status, a failed node is not critical.
 fn css_class(period: &UnhealthyPeriod) -> &'static str {
-    let is_of_node = matches!(period.part, ClusterComponent::Node(_));
+    let is_of_node = matches!(period.component, ClusterComponent::Node(_));
     if is_of_node || period.verdict == "degraded" { "warn" } else { "bad" }
 }
 
 fn render_bar(name: &str, periods: &[UnhealthyPeriod], window: &ChartWindow<'_>) -> Markup {
-    let own: Vec<_> = periods.iter().filter(|it| bar_name(&it.part) == name).collect();
+    let own: Vec<_> = periods.iter().filter(|it| bar_name(&it.component) == name).collect();
     let spans = window.covered_spans(own.iter().copied());
     let total: Duration = spans.iter().map(|(from, until)| until.since(*from)).sum();
     // Critical marks come last, so that they are drawn on top.
@@ -157,7 +157,7 @@ fn render_bar(name: &str, periods: &[UnhealthyPeriod], window: &ChartWindow<'_>)
 
 fn failure_list(periods: &[UnhealthyPeriod], now: Time) -> Markup {
     let rows = periods.iter().take(FAILURES_MAX).map(|period| {
-        let subject = match &period.part {
+        let subject = match &period.component {
             ClusterComponent::Node(node) => node.as_str(),
             other => bar_name(other),
         };
@@ -193,7 +193,7 @@ mod tests {
     fn overlapping_periods_count_once() {
         let periods = [(15_000, 16_000), (0, 12_000), (14_000, 18_000)].map(|(from, until)| {
             UnhealthyPeriod {
-                part: ClusterComponent::Node("n1".into()),
+                component: ClusterComponent::Node("n1".into()),
                 verdict: "not_ready".into(),
                 from: Time(from),
                 until: Time(until),

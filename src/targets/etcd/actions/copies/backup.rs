@@ -111,7 +111,7 @@ pub(crate) fn keep_backup_action() -> Action {
         ("removed_runs", Type::list(Type::Str)),
     ]))
     .with_backup_role(BackupRole::Store)
-    .reports_figures();
+    .reports_measurements();
     Action::new(spec, keep_backup).with_commands(keep_backup_commands)
 }
 

@@ -198,7 +198,7 @@ pub(crate) fn run_drill_action() -> Action {
         required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),
     ])
     .with_output(Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]))
-    .reports_figures()
+    .reports_measurements()
     .with_timeout(DATA_DIR_TIMEOUT);
     Action::new(spec, run_drill)
 }

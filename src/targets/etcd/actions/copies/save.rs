@@ -68,7 +68,7 @@ pub(crate) fn action() -> Action {
         ("removed_for_space", Type::Int),
     ]))
     .with_backup_role(BackupRole::Store)
-    .reports_figures()
+    .reports_measurements()
     .with_timeout(SAVE_TIMEOUT);
     Action::new(spec, save_backup)
         .on_server()

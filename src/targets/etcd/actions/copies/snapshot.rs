@@ -252,7 +252,7 @@ fn access_denied_advice(cluster: &Cluster, member: &Member, scratch: bool) -> St
 /// the member that it names, or all if it names none.
 pub(crate) fn unusable_data_reason(status: &MemberStatus, scratch: bool) -> Option<&'static str> {
     let corrupt = |alarm: Alarm| {
-        alarm.kind == CORRUPT && alarm.about.is_none_or(|about| about == status.member_id)
+        alarm.kind == CORRUPT && alarm.member_id.is_none_or(|about| about == status.member_id)
     };
     if alarms(status).any(corrupt) {
         return Some("the member has a CORRUPT alarm");

@@ -54,7 +54,7 @@ async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let reports: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
     let found = diagnose(on.cluster, &reports, now());
     let causes = found.causes.into_iter().map(Value::str).collect();
-    let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
+    let output = [("causes", Value::list(causes)), ("page", Value::str(found.full_report))];
     Ok(CallSuccess::new(output, false))
 }
 

@@ -202,7 +202,7 @@ fn replaced_data_cannot_displace_incomparable_original() {
         choose_comparison_point(&mut all);
         let seen = PreOutageState { replaced: vec!["m1".into()], ..PreOutageState::default() };
         choose_survivor_output(&comparison_of(&all), &inventory_order(), &seen)
-            .map(|chosen| SurvivorChoice::from_output(&chosen).unwrap().may_be_foreign)
+            .map(|chosen| SurvivorChoice::from_output(&chosen).unwrap().may_have_other_history)
     };
     assert_eq!(choose(-1, None), Ok(false), "their hashes tell");
     assert!(choose(56, None).unwrap_err().message.contains("cannot be compared with that of m3"));
@@ -218,7 +218,7 @@ fn lagging_member_cannot_verify_replaced_data() {
             PreOutageState { replaced: vec!["m1".into()], highest, ..PreOutageState::default() };
         let chosen =
             choose_survivor_output(&comparison_of(&all), &inventory_order(), &seen).unwrap();
-        assert_eq!(SurvivorChoice::from_output(&chosen).unwrap().may_be_foreign, may_be_foreign);
+        assert_eq!(SurvivorChoice::from_output(&chosen).unwrap().may_have_other_history, may_be_foreign);
     }
 }
 

@@ -242,8 +242,8 @@ async fn probe_finds_wal_moved_aside() {
     let places = MemberRunPaths::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
     let look = || crate::host::storage::data::read_data_state(&places);
     let aside =
-        || look().unwrap().quarantined_wals.into_iter().map(|log| (log.run, log.mark)).next();
-    let served_on = Some((run, look().unwrap().mark.unwrap()));
+        || look().unwrap().quarantined_wals.into_iter().map(|log| (log.run, log.wal_identity)).next();
+    let served_on = Some((run, look().unwrap().wal_identity.unwrap()));
     bench.run_action("etcd.data_out", "to", "old").await.unwrap();
     assert_eq!(aside(), served_on);
     bench.write_member_data("in its stead");

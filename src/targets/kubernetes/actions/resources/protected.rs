@@ -61,7 +61,7 @@ pub(in crate::kubernetes::actions) async fn ensure_unprotected(
 /// The names of the etcd `StatefulSet`s that may be in a namespace. For a cluster with only endpoints, they are inferred
 /// from the members' names and apply to every namespace.
 fn managed_set_names<'c>(cluster: &'c Cluster, namespace: &str) -> BTreeSet<&'c str> {
-    let listed = cluster.managed_sets.as_deref().into_iter().flatten();
+    let listed = cluster.etcd_stateful_sets.as_deref().into_iter().flatten();
     let listed = listed.filter(|(within, _)| within == namespace).map(|(_, name)| name.as_str());
     let own = cluster.etcd.stateful_set().filter(|set| set.namespace == namespace);
     let external = cluster.etcd.members.iter().filter(|member| member.service == Service::External);

@@ -77,7 +77,7 @@ impl FakeCluster {
         std::fs::write(&file, text).unwrap();
         let cluster = Cluster {
             kubernetes: Some(Kubernetes::Kubeconfig { file, context: None }),
-            managed_sets: Some(Arc::new([("db".to_owned(), "etcd".to_owned())].into())),
+            etcd_stateful_sets: Some(Arc::new([("db".to_owned(), "etcd".to_owned())].into())),
             probe_timeout: Duration::from_mins(1),
             ..sample::cluster_with_members("c1", Vec::new())
         };
