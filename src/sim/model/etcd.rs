@@ -241,7 +241,7 @@ pub(super) fn acquire_claim(
 ) -> Result<CallSuccess, Failure> {
     let in_force = world.claim_at(call.started_at).filter(Claim::is_in_force);
     if let Some(other) = in_force.filter(|claim| call.is_blocked_by_claim(claim.run)) {
-        return Err(Failure::new(ErrorKind::Conflict, &other.to_string()));
+        return Err(Failure::new(ErrorKind::Conflict, other.to_string()));
     }
     let (since, by) = (call.started_at, "the model".to_owned());
     world.claim = Some(Claim { run: call.run, by, since, since_renewal: Duration::ZERO });

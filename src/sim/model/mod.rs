@@ -278,11 +278,11 @@ fn call_machine_mut<'w>(
     let name = call_member_name(call);
     let machine = world.machines.get_mut(&name);
     let machine =
-        machine.ok_or_else(|| Failure::new(ErrorKind::Invalid, &format!("no member {name}")))?;
+        machine.ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("no member {name}")))?;
     if machine.reachable {
         Ok(machine)
     } else {
-        Err(Failure::new(ErrorKind::Unavailable, &format!("{name} is unreachable")))
+        Err(Failure::new(ErrorKind::Unavailable, format!("{name} is unreachable")))
     }
 }
 
@@ -295,7 +295,7 @@ fn require_stopped_machine<'w>(
     if machine.process.is_some() {
         return Err(Failure::new(
             ErrorKind::Conflict,
-            &format!("{} is still running", call_member_name(call)),
+            format!("{} is still running", call_member_name(call)),
         ));
     }
     Ok(machine)

@@ -32,7 +32,7 @@ fn call_node_mut<'w>(
     require_api_server(world)?;
     let name = call_node_name(call);
     let node = world.kubernetes.nodes.get_mut(&name);
-    node.ok_or_else(|| Failure::new(ErrorKind::NotFound, &format!("there is no node {name}")))
+    node.ok_or_else(|| Failure::new(ErrorKind::NotFound, format!("there is no node {name}")))
 }
 
 fn uid_field(call: &Call) -> (&'static str, Value) {

@@ -49,7 +49,7 @@ pub(super) fn start_pod(world: &mut SimClusterModel, call: &Call) -> Result<Call
     {
         return Err(Failure::new(
             ErrorKind::Timeout,
-            &format!(
+            format!(
                 "{} cannot start because its peer {other} is not running",
                 call_member_name(call)
             ),

@@ -32,7 +32,7 @@ fn answering_machine(world: &SimClusterModel, call: &Call) -> Result<NodeName, F
     if world.is_machine_answering(&machine) {
         return Ok(machine);
     }
-    Err(Failure::new(ErrorKind::Unavailable, &format!("{} is unreachable", call_host(call))))
+    Err(Failure::new(ErrorKind::Unavailable, format!("{} is unreachable", call_host(call))))
 }
 
 fn current_boot_id(world: &SimClusterModel, machine: &NodeName) -> Value {
