@@ -22,11 +22,14 @@ use quorate::{
         Append, Batch, Entry, Fence, NewEntry, Store, StreamName, inspect, memory, open_embedded,
     },
     targets::Target,
+    telemetry::metrics::Metrics,
 };
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::house::{
     FleetHarness, cluster_name, incident_alert, print_measurement, resident_mb, simulated_fleet,
+    start_engine,
 };
 
 /// Journal entries per commit.
@@ -100,14 +103,17 @@ async fn simulate_repair_entries() -> Result<Vec<Entry>> {
     let cluster = Cluster { loss_budget: Some(LossBudget::Revisions(1000)), ..target.inventory() };
     let clusters = vec![(Arc::new(cluster), Arc::new(target.clone()) as Arc<dyn Target>)];
     let (store, clock) = (memory(), Clock::at(Time(1_800_000_000_000)));
-    let house = FleetHarness::start(store.clone(), clusters, clock).await?;
+    let metrics = Arc::new(Metrics::new("bench", "bench"));
+    // `FleetHarness` would run the engine on other runtimes, whose clocks are not paused.
+    let (engine, handle) = start_engine(store.clone(), clusters, metrics, clock).await?;
+    tokio::spawn(engine.run(CancellationToken::new()));
     tokio::time::sleep(Duration::from_millis(30_500)).await;
     target.set_member_state("m2", SimulatedMemberState::Gone);
     target.set_member_state("m3", SimulatedMemberState::Gone);
-    house.handle.submit_alerts(vec![incident_alert(&house.handle, "c1", "")]).await?;
+    handle.submit_alerts(vec![incident_alert(&handle, "c1", "")]).await?;
     for _ in 0..10_000 {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let cell = house.handle.state().cell("c1").context("c1")?;
+        let cell = handle.state().cell("c1").context("c1")?;
         if cell.state.incidents.values().any(|incident| incident.closed.is_some()) {
             ensure!(cell.state.runs.values().any(|run| run.finished.is_some()), "no repair");
             return Ok(store.read(&StreamName::Cluster("c1".into()), 0).await?);

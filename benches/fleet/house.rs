@@ -63,20 +63,8 @@ impl FleetHarness {
         clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>,
         clock: Clock,
     ) -> Result<Self> {
-        let settings = Settings {
-            rules: Arc::new(shipped_rules()?),
-            catalogue: catalogue(),
-            look_every: PROBE_INTERVAL,
-            looks_concurrent: 64,
-            looks_waiting: 4096,
-            runs_concurrent: 16,
-            retention: Duration::from_hours(90 * 24),
-            store_on_target: false,
-            shutdown_grace: Duration::from_secs(5),
-        };
         let metrics = Arc::new(Metrics::new("bench", "bench"));
-        let (mut engine, handle) =
-            Engine::start(settings, clusters, Vec::new(), store, metrics.clone(), clock).await?;
+        let (mut engine, handle) = start_engine(store, clusters, metrics.clone(), clock).await?;
         let cancel = CancellationToken::new();
         let cores = available_parallelism()?.get();
         let (cells, on_cells) = SideRuntime::start("cells", 1)?;
@@ -102,6 +90,27 @@ impl FleetHarness {
         self.cancel.cancel();
         Ok(self.task.await??)
     }
+}
+
+/// Opens an engine with the shipped rules and the default settings. The caller runs it.
+pub(crate) async fn start_engine(
+    store: Arc<dyn Store>,
+    clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>,
+    metrics: Arc<Metrics>,
+    clock: Clock,
+) -> Result<(Engine, Handle)> {
+    let settings = Settings {
+        rules: Arc::new(shipped_rules()?),
+        catalogue: catalogue(),
+        look_every: PROBE_INTERVAL,
+        looks_concurrent: 64,
+        looks_waiting: 4096,
+        runs_concurrent: 16,
+        retention: Duration::from_hours(90 * 24),
+        store_on_target: false,
+        shutdown_grace: Duration::from_secs(5),
+    };
+    Ok(Engine::start(settings, clusters, Vec::new(), store, metrics, clock).await?)
 }
 
 /// Loads the shipped responses and playbooks.
