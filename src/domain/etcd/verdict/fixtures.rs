@@ -439,7 +439,8 @@ impl VerdictCase {
         let ours = self.built.or_else(|| last_known.map(|row| row.quorum_read.cluster_id));
         let (attested, built) = (&self.attested, self.built);
         let writes = crate::etcd::recovery::loss::WriteHints::default();
-        let known = VerdictContext { last_known, writes, attested, doubts: &[], rebuilt_cluster_id: built };
+        let known =
+            VerdictContext { last_known, writes, attested, doubts: &[], rebuilt_cluster_id: built };
         judge(&self.evidence.clone().select_cluster(ours), known, &self.quiesced, NOW)
     }
 }

@@ -75,7 +75,8 @@ impl Lineage {
         else {
             return if_not_recreated;
         };
-        let old_data_states = || serving().map(|(name, status)| has_old_data(evidence, last_known, name, status));
+        let old_data_states =
+            || serving().map(|(name, status)| has_old_data(evidence, last_known, name, status));
         if old_data_states().any(|state| state == Some(true)) {
             if_not_recreated
         } else if old_data_states().any(|state| state.is_none()) {
@@ -112,12 +113,18 @@ fn sign_of_other_data(
         old.count() > read.voters().count().max(old_read.voters().count()) / 2
     };
     let has_new_wal = |name: &MemberName| {
-        let wal_identity = evidence.members.get(name).and_then(|it| it.data.value()?.wal_identity.as_ref());
-        last_known.wal_identities.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity)
+        let wal_identity =
+            evidence.members.get(name).and_then(|it| it.data.value()?.wal_identity.as_ref());
+        last_known
+            .wal_identities
+            .get(name)
+            .zip(wal_identity)
+            .is_some_and(|(known, wal_identity)| known != wal_identity)
     };
     // A later revision takes a later log entry, unless the log began again on a snapshot.
-    let has_shorter_log =
-        |status: &MemberStatus| status.revision > old_read.revision && status.raft_index < old_read.index;
+    let has_shorter_log = |status: &MemberStatus| {
+        status.revision > old_read.revision && status.raft_index < old_read.index
+    };
     // The member that was read reports the term of the last entry that it applied, which can lag after a snapshot.
     let following = serving_voters(evidence, read).filter(|(_, status)| status.leader.is_some());
     let term = following.map(|(_, status)| status.raft_term).fold(read.term, u64::max);
@@ -148,7 +155,8 @@ pub(super) fn is_restored(evidence: &EtcdEvidence, read: &QuorumRead) -> bool {
 /// Whether the only old voters left are ones that did not follow the leader at the last read.
 fn only_absent_voters_remain(last_known: &LastKnownState, read: &QuorumRead) -> bool {
     let ids = last_known.quorum_read.voters().map(|(_, old)| old.id);
-    let (non_following, following): (Vec<_>, Vec<_>) = ids.partition(|id| last_known.non_following_voters.contains(id));
+    let (non_following, following): (Vec<_>, Vec<_>) =
+        ids.partition(|id| last_known.non_following_voters.contains(id));
     let has_any = |ids: &[_]| read.voters().any(|(_, listed)| ids.contains(&listed.id));
     has_any(&non_following) && !following.is_empty() && !has_any(&following)
 }
@@ -176,13 +184,17 @@ fn has_old_data(
     name: &MemberName,
     status: &MemberStatus,
 ) -> Option<bool> {
-    let old_entry = last_known.quorum_read.members.iter().find(|(_, old)| old.id == status.member_id);
-    let Some((old_name, _)) = old_entry.filter(|_| status.cluster_id == last_known.quorum_read.cluster_id) else {
+    let old_entry =
+        last_known.quorum_read.members.iter().find(|(_, old)| old.id == status.member_id);
+    let Some((old_name, _)) =
+        old_entry.filter(|_| status.cluster_id == last_known.quorum_read.cluster_id)
+    else {
         return Some(false);
     };
     let Some(known_wal) = last_known.wal_identities.get(old_name) else { return Some(true) };
     let data = evidence.members.get(name)?.data.value()?;
-    (data.state == DataState::Present).then(|| data.wal_identity.as_ref().is_none_or(|wal_identity| wal_identity == known_wal))
+    (data.state == DataState::Present)
+        .then(|| data.wal_identity.as_ref().is_none_or(|wal_identity| wal_identity == known_wal))
 }
 
 /// Evidence that the cluster was recreated, and not just moved or replaced member by member. `None` if there is none.
@@ -200,18 +212,27 @@ fn recreation_evidence(
     // cannot be told from a manual restore here, so `quorate why` and `quorate attest` may give advice that conflicts
     // with that run's remaining steps.
     let left_out = old_read.voters().filter(|(name, listed)| {
-        let is_still_member = if has_old_id { lists_id(new_read, listed.id) } else { new_read.members.contains_key(*name) };
+        let is_still_member = if has_old_id {
+            lists_id(new_read, listed.id)
+        } else {
+            new_read.members.contains_key(*name)
+        };
         evidence.members.contains_key(*name) && !is_still_member
     });
     if non_writing_entries(status.raft_index, status.revision) < 0 {
-        let wal_identity = |name: &MemberName| evidence.members.get(name)?.data.value()?.wal_identity.as_ref();
+        let wal_identity =
+            |name: &MemberName| evidence.members.get(name)?.data.value()?.wal_identity.as_ref();
         let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
-        if left_out.iter().any(|name| wal_identity(name).is_some() && wal_identity(name) == last_known.wal_identities.get(*name)) {
+        if left_out.iter().any(|name| {
+            wal_identity(name).is_some()
+                && wal_identity(name) == last_known.wal_identities.get(*name)
+        }) {
             return Some(DoubtSign::ExcludesVoterWithData);
         }
         let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
         let unchecked = readings.filter(|member| member.data.value().is_none());
-        (unchecked.count() * 2 >= old_read.voters().count()).then_some(DoubtSign::ExcludesUncheckedVoters)
+        (unchecked.count() * 2 >= old_read.voters().count())
+            .then_some(DoubtSign::ExcludesUncheckedVoters)
     } else if new_read.cluster_id != old_read.cluster_id {
         Some(DoubtSign::OtherClusterId)
     } else if left_out.count() * 2 >= old_read.voters().count() {
@@ -227,7 +248,8 @@ fn recreation_evidence(
 fn has_different_raft_log(status: &MemberStatus, old_read: &QuorumRead) -> bool {
     let non_writing = non_writing_entries(status.raft_index, status.revision);
     non_writing >= 0
-        && (status.raft_term < old_read.term || non_writing < non_writing_entries(old_read.index, old_read.revision))
+        && (status.raft_term < old_read.term
+            || non_writing < non_writing_entries(old_read.index, old_read.revision))
 }
 
 /// Raft index minus revision, which measures the log entries that wrote nothing. It never decreases, because an entry

@@ -152,6 +152,7 @@ pub(super) fn assess_uninventoried_member(
     listed: &ListedMember,
     context: MemberContext<'_>,
 ) -> MemberObservation {
+    let context = context.drop_inapplicable_attestation(Some(listed.id));
     let attestation = current_attestation(&context);
     let why = match attestation {
         Some(attestation) => describe_attestation(attestation),
@@ -228,7 +229,8 @@ pub(super) fn assess_member(
     let is_restarted = context.before_takedown.is_some_and(|before| was_restarted(current, before));
     let is_data_back =
         context.before_takedown.is_some_and(|before| has_data_reappeared(current, before, listed));
-    let readings = context.before_takedown.filter(|_| !is_restarted && !is_data_back).unwrap_or(current);
+    let readings =
+        context.before_takedown.filter(|_| !is_restarted && !is_data_back).unwrap_or(current);
     let expected = ExpectedIdentity { listed, cluster: list.map(|list| list.cluster_id) };
 
     let is_voter = listed.is_some_and(|listed| !listed.learner);
@@ -270,7 +272,8 @@ pub(super) fn assess_member(
         unmounted: current.data.unmounted_detail().map(str::to_owned),
         forces: current.process.value().and_then(|process| process.as_ref()?.forces.clone()),
         address_conflict: place::foreign_etcd_reason(readings, listed, list, last_known),
-        data_replaced_reason: data_loss.or_else(|| history?.data_replaced_reason(reported_revision(readings))),
+        data_replaced_reason: data_loss
+            .or_else(|| history?.data_replaced_reason(reported_revision(readings))),
         may_run: has_sign_of_life(readings) || matches!(readings.process.value(), Some(Some(_))),
         stranded: false,
         has_data_reappeared: is_data_back,
@@ -292,8 +295,10 @@ fn with_leader_reports(
     is_stopped: bool,
 ) -> MemberObservation {
     let (current, judged) = trusted.unzip();
-    let (named_leader, has_leader) = current.map_or((None, false), |it| reported_leader(it, expected));
-    let (follows, follows_any_leader) = judged.map_or((None, false), |it| reported_leader(it, expected));
+    let (named_leader, has_leader) =
+        current.map_or((None, false), |it| reported_leader(it, expected));
+    let (follows, follows_any_leader) =
+        judged.map_or((None, false), |it| reported_leader(it, expected));
     MemberObservation {
         state,
         named_leader,
@@ -547,13 +552,18 @@ fn assess_liveness(
         (Some(false) | None, Some(state)) => {
             (MemberLiveness::Gone, format!("its data directory on {host} is {state}{masked}"))
         }
-        (Some(true) | None, None) => assess_unresponsive_member(readings, has_process == Some(true)),
+        (Some(true) | None, None) => {
+            assess_unresponsive_member(readings, has_process == Some(true))
+        }
     }
 }
 
 /// Judges a member for which neither its ports nor its host are conclusive. It is unreachable only if nothing answers
 /// and Prometheus, as a second kind of source, reports it down. Otherwise it is unknown.
-fn assess_unresponsive_member(readings: &MemberEvidence, has_process: bool) -> (MemberLiveness, String) {
+fn assess_unresponsive_member(
+    readings: &MemberEvidence,
+    has_process: bool,
+) -> (MemberLiveness, String) {
     let is_scrape_down = readings.up.value() == Some(&false);
     if has_process {
         let process_detail = format!("its process runs on {}", readings.host);

@@ -32,8 +32,11 @@ impl<'a> VoterHistoryCheck<'a> {
     ) -> Self {
         let id = |member_list: &QuorumRead| member_list.members.get(name).map(|listed| listed.id);
         let wal_identity = readings.data.value().and_then(|data| data.wal_identity.as_ref());
-        let is_other_wal =
-            last_known.wal_identities.get(name).zip(wal_identity).is_some_and(|(known, wal_identity)| known != wal_identity);
+        let is_other_wal = last_known
+            .wal_identities
+            .get(name)
+            .zip(wal_identity)
+            .is_some_and(|(known, wal_identity)| known != wal_identity);
         let is_same_member = !is_rebuilt && id(&last_known.quorum_read) == member_list.and_then(id);
         let has_new_wal_directory = is_same_member && is_other_wal;
         Self {
@@ -41,7 +44,9 @@ impl<'a> VoterHistoryCheck<'a> {
             last_read_revision: last_known.quorum_read.revision,
             has_new_wal_directory,
             was_in_foreign_cluster: last_known.was_in_foreign_cluster(name),
-            was_rolled_back: is_same_member && wal_identity.is_some() && last_known.has_revision_regressed(name),
+            was_rolled_back: is_same_member
+                && wal_identity.is_some()
+                && last_known.has_revision_regressed(name),
         }
     }
 
@@ -56,10 +61,16 @@ impl<'a> VoterHistoryCheck<'a> {
     /// A different directory proves nothing about a stopped member, since it may hold a copy. A new directory is also
     /// expected for a member that was added again under a new ID, and for the survivor of a rebuild, even with its old
     /// ID.
-    pub(super) fn data_loss_reason(&self, revision: Option<i64>, has_sign_of_life: bool) -> Option<String> {
+    pub(super) fn data_loss_reason(
+        &self,
+        revision: Option<i64>,
+        has_sign_of_life: bool,
+    ) -> Option<String> {
         let last_revision = self.last_read_revision;
         if revision == Some(1) && last_revision > 1 {
-            return Some(format!("its store is empty, but the cluster reached revision {last_revision}"));
+            return Some(format!(
+                "its store is empty, but the cluster reached revision {last_revision}"
+            ));
         }
         let is_running = matches!(self.readings.process.value(), Some(Some(_))) || has_sign_of_life;
         let caught_up = revision.is_some_and(|revision| revision >= last_revision && revision > 1);
@@ -73,7 +84,8 @@ impl<'a> VoterHistoryCheck<'a> {
     /// Data in a new directory is accepted as a copy if it is at exactly the last known revision. A higher revision is
     /// not accepted, because it may come from writes that are not part of the known history.
     pub(super) fn data_replaced_reason(&self, reported: Option<i64>) -> Option<String> {
-        let lower_bound = self.readings.data.value()?.revision_bounds.map(|(lower_bound, _)| lower_bound);
+        let lower_bound =
+            self.readings.data.value()?.revision_bounds.map(|(lower_bound, _)| lower_bound);
         let revision = reported.or(lower_bound);
         let is_copy = revision == Some(self.last_read_revision) && !self.was_in_foreign_cluster;
         (self.was_rolled_back || (self.has_new_wal_directory && !is_copy))

@@ -307,7 +307,8 @@ impl Judgement {
 
     /// Whether the cluster has one voter, and that voter is down. The verdict `single` does not show this.
     pub fn is_only_voter_down(&self) -> bool {
-        let is_down = |name| self.members.get(name).is_some_and(|member| member.alive == Some(false));
+        let is_down =
+            |name| self.members.get(name).is_some_and(|member| member.alive == Some(false));
         matches!(self.quorum, Quorum::Single) && self.voters.iter().any(is_down)
     }
 
@@ -393,28 +394,39 @@ impl Judgement {
         let is_not_taken_down = |name: &MemberName| {
             let current = evidence.members.get(name).and_then(|current| current.client.value());
             quiesced.get(name).is_none_or(|before| {
-                current.zip(owner(before)).is_some_and(|(current, old_id)| current.member_id != old_id)
+                current
+                    .zip(owner(before))
+                    .is_some_and(|(current, old_id)| current.member_id != old_id)
             })
         };
         let should_retain = |name: &MemberName| {
             self.members.get(name).is_some_and(|member| {
-                member.voter && member.serving && is_not_taken_down(name) && member.alive == Some(true)
+                member.voter
+                    && member.serving
+                    && is_not_taken_down(name)
+                    && member.alive == Some(true)
             })
         };
-        let absent = self.members.values().filter(|member| member.voter && member.follows != Some(true));
+        let absent =
+            self.members.values().filter(|member| member.voter && member.follows != Some(true));
         let absent = absent.filter_map(|member| member.id).collect();
-        let mut retained = RetainedReadings { non_following_voters: absent, ..RetainedReadings::default() };
+        let mut retained =
+            RetainedReadings { non_following_voters: absent, ..RetainedReadings::default() };
         for (name, member) in evidence.members.iter().filter(|(name, _)| should_retain(name)) {
             let wal_identity = member.data.value().and_then(|data| data.wal_identity.clone());
-            retained.wal_identities.extend(wal_identity.map(|wal_identity| (name.clone(), wal_identity)));
+            retained
+                .wal_identities
+                .extend(wal_identity.map(|wal_identity| (name.clone(), wal_identity)));
             let version = member.client.value().map(|status| status.version.clone());
             retained.versions.extend(version.map(|version| (name.clone(), version)));
             let process = member.process.value().and_then(Option::as_ref);
             retained.clients.extend(process.map(|process| (name.clone(), process.clients.clone())));
-            retained.force_flag_sources.extend(process.map(|process| (name.clone(), process.forces.clone())));
+            retained
+                .force_flag_sources
+                .extend(process.map(|process| (name.clone(), process.forces.clone())));
             let listed = evidence.quorum_read.as_ref().and_then(|read| read.members.get(name));
-            let trust =
-                listed.and_then(|listed| MemberSourceTrust::from_serving_member(name, listed, evidence));
+            let trust = listed
+                .and_then(|listed| MemberSourceTrust::from_serving_member(name, listed, evidence));
             retained.source_trust.extend(trust.map(|trust| (name.clone(), trust)));
         }
         retained

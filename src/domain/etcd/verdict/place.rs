@@ -28,9 +28,11 @@ pub(super) fn foreign_etcd_reason(
     let (member_list, cluster_id) = (member_list?, status.cluster_id);
     if cluster_id != member_list.cluster_id {
         let is_of_replaced_cluster = last_known.is_some_and(|stored| {
-            stored.previous_cluster_id == Some(cluster_id) && (stored.is_rebuilt || status.leader.is_none())
+            stored.previous_cluster_id == Some(cluster_id)
+                && (stored.is_rebuilt || status.leader.is_none())
         });
-        return (!is_of_replaced_cluster).then(|| format!("a member of another cluster is running ({cluster_id})"));
+        return (!is_of_replaced_cluster)
+            .then(|| format!("a member of another cluster is running ({cluster_id})"));
     }
     // A member that split off with `--force-new-cluster` keeps the cluster ID, so also check that its leader is one of
     // this cluster's members.

@@ -34,11 +34,14 @@ pub(super) fn was_restarted(current: &MemberEvidence, before: &MemberEvidence) -
         started.is_some_and(|at| at.0.abs_diff(current.process.at.0) < DATALESS_UPTIME_MAX_MS);
     // An unmounted volume counts as having no WAL. Had the new process created one under the mount point, the data
     // would have been read as present.
-    let has_no_wal = |readings: &MemberEvidence| {
-        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.is_only_volume_checked)
-            || (has_just_started && readings.data.unmounted_detail().is_some())
-    };
-    let is_only_tls_handshake = has_just_started && current.peer.cause() == Some(UnknownReadingCause::Tls);
+    let has_no_wal =
+        |readings: &MemberEvidence| {
+            readings.data.value().is_some_and(|data| {
+                data.state != DataState::Present && !data.is_only_volume_checked
+            }) || (has_just_started && readings.data.unmounted_detail().is_some())
+        };
+    let is_only_tls_handshake =
+        has_just_started && current.peer.cause() == Some(UnknownReadingCause::Tls);
     let is_unresponsive = !(current.client.has_answered()
         || (current.peer.has_answered() && !is_only_tls_handshake)
         || current.metrics.has_answered());

@@ -43,7 +43,8 @@ pub fn judge(
     quiesced: &QuiescedMembers,
     now: Time,
 ) -> Judgement {
-    let VerdictContext { last_known, attested, doubts, rebuilt_cluster_id: built, .. } = verdict_context;
+    let VerdictContext { last_known, attested, doubts, rebuilt_cluster_id: built, .. } =
+        verdict_context;
     // Ignore the stored state if the inventory no longer has any etcd member.
     let stored = last_known.filter(|_| !evidence.members.is_empty());
     let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
@@ -59,8 +60,14 @@ pub fn judge(
     // directories are then expected.
     let is_rebuilt = trusted_read.is_some_and(|read| !is_same_history(read, stored));
     let (member_list, last_known) = (list, stored);
-    let context =
-        MemberContext { member_list, last_known, attested: None, before_takedown: None, is_rebuilt, now };
+    let context = MemberContext {
+        member_list,
+        last_known,
+        attested: None,
+        before_takedown: None,
+        is_rebuilt,
+        now,
+    };
     let mut members = assess_members(evidence, attested, quiesced, trusted_read, context);
 
     count_unstarted_as_down(&mut members, list.filter(|_| trusted_read.is_none()));
@@ -85,7 +92,9 @@ pub fn judge(
     let alarms = alarm::active_alarm_kinds(evidence);
     let voter_count = table.voters.as_ref().map_or(0, Vec::len);
     let mut quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
-    if let (Some(untrusted_read), None, Some(last_known)) = (&evidence.quorum_read, trusted_read, stored) {
+    if let (Some(untrusted_read), None, Some(last_known)) =
+        (&evidence.quorum_read, trusted_read, stored)
+    {
         let untrusted_reason = untrusted_cluster_reason(untrusted_read, last_known, lineage);
         // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
         if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, untrusted_read) {
@@ -94,7 +103,11 @@ pub fn judge(
         // The cluster has a leader, but its read was rejected because its history is not trusted. `VerdictTable` sees
         // only a leader without a read and would blame stalled disks, so replace its reason with the real one.
         let replaces_reason = quorum == Quorum::Unknown && isolation.is_none();
-        reason = if replaces_reason { untrusted_reason } else { format!("{reason}; {untrusted_reason}") };
+        reason = if replaces_reason {
+            untrusted_reason
+        } else {
+            format!("{reason}; {untrusted_reason}")
+        };
     }
     if is_split && built.is_none() {
         reason.extend(["; ", split_reason]);
@@ -204,7 +217,8 @@ fn foreign_etcd_warnings(
     trusted_read: Option<&QuorumRead>,
 ) -> String {
     let is_listed = |name: &MemberName| {
-        trusted_read.is_some_and(|read| read.voters().any(|(_, listed)| listed.name == name.as_str()))
+        trusted_read
+            .is_some_and(|read| read.voters().any(|(_, listed)| listed.name == name.as_str()))
     };
     let serving = members.iter().filter(|(name, member)| member.state.serving && is_listed(name));
     let warnings = serving.filter_map(|(name, member)| {
@@ -242,7 +256,8 @@ pub(crate) fn is_same_history(read: &QuorumRead, last_known: Option<&LastKnownSt
     last_known.is_none_or(|LastKnownState { quorum_read: stored_read, other_history, .. }| {
         read.revision >= stored_read.revision
             && !other_history.as_ref().is_some_and(|other_history| {
-                other_history.is_continued_by(&read.cluster_identity(), &stored_read.cluster_identity())
+                other_history
+                    .is_continued_by(&read.cluster_identity(), &stored_read.cluster_identity())
             })
     })
 }
@@ -300,13 +315,17 @@ impl VerdictTable<'_> {
         }
         for (leader, (count, _)) in &mut reports_by_leader {
             let agrees = |member: &&MemberObservation| {
-                member.state.id == Some(*leader) && member.named_leader.is_none() && member.has_leader
+                member.state.id == Some(*leader)
+                    && member.named_leader.is_none()
+                    && member.has_leader
             };
             *count += self.members.values().filter(agrees).count();
         }
-        let most_named = reports_by_leader.into_iter().max_by_key(|(_, count_and_term)| *count_and_term);
-        let id =
-            most_named.filter(|(_, (count, _))| self.has_trusted_read || *count >= 2).map(|(id, _)| id);
+        let most_named =
+            reports_by_leader.into_iter().max_by_key(|(_, count_and_term)| *count_and_term);
+        let id = most_named
+            .filter(|(_, (count, _))| self.has_trusted_read || *count >= 2)
+            .map(|(id, _)| id);
         (self.has_trusted_read || id.is_some()).then_some(ConfirmedLeader { id })
     }
 
@@ -346,7 +365,9 @@ impl VerdictTable<'_> {
             return (Quorum::Single, self.single_voter_reason(voters));
         }
         match leader {
-            Some(leader) if self.has_trusted_read => return self.verdict_with_leader(voters, leader),
+            Some(leader) if self.has_trusted_read => {
+                return self.verdict_with_leader(voters, leader);
+            }
             Some(leader) => return (Quorum::Unknown, self.unproven_leader_reason(leader)),
             None => {}
         }
@@ -413,8 +434,10 @@ impl VerdictTable<'_> {
 
     /// The reason for `unknown` when some members report a leader that nothing confirms. `None` if none reports one.
     fn unconfirmed_leader_reason(&self) -> Option<String> {
-        let reporting =
-            self.members.iter().filter(|(_, member)| member.named_leader.is_some() || member.has_leader);
+        let reporting = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.named_leader.is_some() || member.has_leader);
         let reporters: Vec<_> = reporting.map(|(name, _)| name.clone()).collect();
         let why = self.read_error.map_or(String::new(), |why| format!(" ({why})"));
         let (all, not_serving) = (join_names(&reporters), self.non_serving_members(&reporters));

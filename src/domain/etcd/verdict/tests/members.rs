@@ -435,7 +435,8 @@ fn quiet_is_proven_or_unknown() {
     let deaf = || {
         let mut readings = unresponsive_member();
         let process = readings.0.process.value().cloned().flatten().unwrap();
-        readings.0.process = Reading::known(Some(Process { is_not_accepting_connections: true, ..process }), NOW, 1);
+        readings.0.process =
+            Reading::known(Some(Process { is_not_accepting_connections: true, ..process }), NOW, 1);
         readings
     };
     for (readings, quiet) in [
@@ -480,6 +481,22 @@ fn attestation_binds_to_id_and_epoch() {
         permanence(|word| word.epoch = Some(Epoch { cluster_id: CLUSTER_ID, recoveries: 1 })),
         None
     );
+}
+
+/// Otherwise a member that was added again under an attested name would count as lost without ever being probed.
+#[test]
+fn attestation_outside_inventory_binds_to_id() {
+    let is_gone = |attested_id: EtcdId| {
+        let mut case = empty_case()
+            .with_last_known_voters(&["m1", "m2", "m4"], 100)
+            .with_member("m1", running_member(100))
+            .with_member("m2", stopped_member())
+            .with_attestation("m4", Time(NOW.0 + 1));
+        case.attested.get_mut("m4").unwrap().id = Some(attested_id);
+        case.assess().members["m4"].gone
+    };
+    assert!(is_gone(member_id_of("m4")));
+    assert!(!is_gone(member_id_of("m3")));
 }
 
 /// An unresponsive process on data with another member ID may belong to a rebuilt cluster that only quorate cannot
