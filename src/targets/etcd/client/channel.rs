@@ -1,4 +1,4 @@
-//! Opens TLS connections to a member's API.
+//! Opens connections to a member's API.
 //!
 //! The client library would parse the certificate and key for each connection, and allocate a cache of 256 unused
 //! sessions. That costs 130 kB for each unresponsive member.
@@ -10,6 +10,7 @@ use rustls::{
     ClientConfig,
     pki_types::{InvalidDnsNameError, ServerName},
 };
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 use tonic::{
@@ -71,7 +72,7 @@ pub(super) async fn tls_channel(
                     "the port speaks TLS but not HTTP/2, so it is not an etcd client port",
                 ));
             }
-            handshake.record(&stream, loaded);
+            handshake.record_tls(&stream, loaded);
             Ok(TokioIo::new(stream))
         }
     });
@@ -79,6 +80,20 @@ pub(super) async fn tls_channel(
     // connector above dials the real address, and `origin` puts that address in the requests.
     let endpoint = Endpoint::from_static("http://member").origin(origin).connect_timeout(limit);
     Ok(endpoint.connect_with_connector_lazy(connect))
+}
+
+/// Like `tls_channel`, for an `http://` URL.
+pub(super) fn plain_channel(
+    endpoint: &Endpoint,
+    limit: Duration,
+    handshake: LastHandshake,
+) -> Channel {
+    let mut http = dns::connector();
+    http.set_connect_timeout(Some(limit));
+    endpoint.connect_with_connector_lazy(http.map_response(move |stream: TokioIo<TcpStream>| {
+        handshake.record_plain(stream.inner());
+        stream
+    }))
 }
 
 /// Like `tls_channel`, but through a port forward to a pod, and for `http://` URLs too.

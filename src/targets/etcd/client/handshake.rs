@@ -1,4 +1,4 @@
-//! Remembers what a channel's TLS handshake depended on.
+//! Remembers what a channel's TCP and TLS handshakes depended on.
 //!
 //! An established connection keeps working after a certificate has expired, quorate's TLS files have changed or the
 //! member's name has moved to another machine. It then no longer shows what a new client would find.
@@ -19,34 +19,46 @@ use quorate_domain::{base::time::Time, inventory::Tls};
 
 #[derive(Clone, Debug)]
 struct Handshake {
-    files: Arc<TlsFiles>,
     address: IpAddr,
+    tls: Option<TlsSession>,
+}
+
+#[derive(Clone, Debug)]
+struct TlsSession {
+    files: Arc<TlsFiles>,
     /// The first expiry among the member's certificates and those in `files`.
     valid_until: Time,
 }
 
 impl Handshake {
-    fn of(stream: &TlsStream<TcpStream>, files: Arc<TlsFiles>) -> Option<Self> {
+    fn of_tls(stream: &TlsStream<TcpStream>, files: Arc<TlsFiles>) -> Option<Self> {
         let (tcp, session) = stream.get_ref();
         let mut expiries = Vec::new();
         for der in session.peer_certificates()? {
             expiries.push(Validity::of_der(der)?.until);
         }
         // A CA bundle may hold certificates that had already expired, and that this handshake did not need.
-        let now = now();
+        let now = Time(jiff::Timestamp::now().as_millisecond());
         expiries.extend(files.expiries.iter().copied().filter(|until| *until > now));
-        let valid_until = expiries.into_iter().min()?;
-        Some(Self { files, address: tcp.peer_addr().ok()?.ip(), valid_until })
+        let tls = TlsSession { files, valid_until: expiries.into_iter().min()? };
+        Some(Self { address: tcp.peer_addr().ok()?.ip(), tls: Some(tls) })
     }
 }
 
-/// The latest handshake of a channel, which reconnects by itself. Empty unless the channel uses TLS directly over TCP.
+/// The latest handshake of a channel, which reconnects by itself. Empty unless the channel runs directly over TCP.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastHandshake(Arc<Mutex<Option<Handshake>>>);
 
 impl LastHandshake {
-    pub(super) fn record(&self, stream: &TlsStream<TcpStream>, files: Option<Arc<TlsFiles>>) {
-        let handshake = files.and_then(|files| Handshake::of(stream, files));
+    pub(super) fn record_plain(&self, stream: &TcpStream) {
+        self.set(stream.peer_addr().ok().map(|peer| Handshake { address: peer.ip(), tls: None }));
+    }
+
+    pub(super) fn record_tls(&self, stream: &TlsStream<TcpStream>, files: Option<Arc<TlsFiles>>) {
+        self.set(files.and_then(|files| Handshake::of_tls(stream, files)));
+    }
+
+    fn set(&self, handshake: Option<Handshake>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = handshake;
     }
 
@@ -61,12 +73,14 @@ impl LastHandshake {
     /// Whether no certificate has expired by `now`, the TLS files are unchanged, and `url` still resolves to the
     /// address that was connected to.
     pub(crate) async fn is_current(&self, tls: Option<&Tls>, url: &str, now: Time) -> bool {
-        let Some((handshake, tls)) = self.latest().zip(tls) else { return false };
-        if now >= handshake.valid_until {
-            return false;
+        let Some(handshake) = self.latest() else { return false };
+        if let Some(session) = &handshake.tls {
+            let Some(tls) = tls.filter(|_| now < session.valid_until) else { return false };
+            if !TlsFiles::load(tls).await.is_ok_and(|files| Arc::ptr_eq(&files, &session.files)) {
+                return false;
+            }
         }
-        let Ok(files) = TlsFiles::load(tls).await else { return false };
         let Ok(mut addresses) = dns::resolve((host(url), 0)).await else { return false };
-        Arc::ptr_eq(&files, &handshake.files) && addresses.any(|at| at.ip() == handshake.address)
+        addresses.any(|at| at.ip() == handshake.address)
     }
 }

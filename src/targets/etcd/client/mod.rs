@@ -22,7 +22,6 @@ use super::snapshot::scratch_tls;
 use crate::{
     kubernetes::forward::{self, ForwardError},
     net::{
-        dns,
         error_chain::{append_causes, format_error_chain},
         http::{Origin, RequestFailure, find_source, find_tls_error},
         tls_files::CredentialError,
@@ -253,9 +252,7 @@ impl MemberChannel {
             let endpoint = Endpoint::from_shared(url.to_owned()).map_err(unusable)?;
             let endpoint = endpoint.connect_timeout(limit);
             if url.starts_with("http://") {
-                let mut connector = dns::connector();
-                connector.set_connect_timeout(Some(limit));
-                endpoint.connect_with_connector_lazy(connector)
+                channel::plain_channel(&endpoint, limit, handshake.clone())
             } else {
                 endpoint.connect_lazy()
             }

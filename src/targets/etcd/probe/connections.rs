@@ -1,6 +1,6 @@
 //! Shares one connection to each member's client port among the requests of a probe, and keeps it for later probes.
 //!
-//! A TLS handshake costs several times as much as a probe's requests. Only shallow probes use a kept connection, so
+//! A new connection costs more than a probe's requests. Only shallow probes use a kept connection, so
 //! the confirmation of a fault and a run's own probes rest on new ones. A kept connection is never evidence of a
 //! failure: unless the member answers on it promptly, the member is asked on a new one.
 
@@ -87,7 +87,7 @@ impl KeptConnections {
         ProbeConnections { etcd, kept, answered, earlier_probes, keep_as }
     }
 
-    /// Keeps the TLS connections that answered in a probe, if there are enough free slots.
+    /// Keeps the direct connections that answered in a probe, if there are enough free slots.
     pub(crate) fn end_probe(&self, probe: &ProbeConnections<'_>) {
         let Some(depth) = probe.keep_as else { return };
         let mut channels = std::mem::take(&mut *lock(&probe.answered));

@@ -30,8 +30,8 @@ impl UnresponsiveSet {
         let hosts = hosts.filter(|(name, host)| !host.reachable && !heard.contains(name));
         let processes = evidence.members.iter().filter_map(|(name, one)| {
             let process = one.process.value()?.as_ref()?;
-            let is_silent =
-                process.is_not_accepting_connections && one.client.cause() == Some(UnknownReadingCause::Timeout);
+            let is_silent = process.is_not_accepting_connections
+                && one.client.cause() == Some(UnknownReadingCause::Timeout);
             is_silent.then(|| (name.clone(), process.pid))
         });
         Self {

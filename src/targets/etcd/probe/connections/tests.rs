@@ -18,6 +18,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 use tokio_rustls::TlsAcceptor;
+use tokio_util::either::Either;
 
 use super::*;
 use crate::testing::{missing_tools, mk_cluster};
@@ -41,11 +42,15 @@ struct MockControls {
 /// Answers every gRPC call with an empty message.
 async fn serve_grpc(
     tcp: TcpStream,
-    acceptor: TlsAcceptor,
+    acceptor: Option<TlsAcceptor>,
     number: usize,
     controls: Arc<MockControls>,
 ) -> Option<()> {
-    let mut connection = h2::server::handshake(acceptor.accept(tcp).await.ok()?).await.ok()?;
+    let stream = match acceptor {
+        Some(acceptor) => Either::Left(acceptor.accept(tcp).await.ok()?),
+        None => Either::Right(tcp),
+    };
+    let mut connection = h2::server::handshake(stream).await.ok()?;
     loop {
         let call = tokio::select! {
             call = connection.accept() => call?.ok()?,
@@ -111,15 +116,19 @@ struct MockMember {
 
 impl MockMember {
     async fn start() -> Self {
-        Self::with_expiries(2090, 2090).await
+        Self::with_expiries("https", 2090, 2090).await
     }
 
-    async fn with_expiries(ca_year: i32, member_year: i32) -> Self {
+    async fn with_and_without_tls() -> [Self; 2] {
+        [Self::start().await, Self::with_expiries("http", 2090, 2090).await]
+    }
+
+    async fn with_expiries(scheme: &str, ca_year: i32, member_year: i32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ca_file = dir.path().join("ca.crt");
-        let acceptor = tls_acceptor(&ca_file, ca_year, member_year);
+        let acceptor = (scheme == "https").then(|| tls_acceptor(&ca_file, ca_year, member_year));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("https://{}", listener.local_addr().unwrap());
+        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let accepted = Arc::new(AtomicUsize::new(0));
         let controls = Arc::new(MockControls::default());
         let shared = (accepted.clone(), controls.clone());
@@ -132,7 +141,7 @@ impl MockMember {
             }
         });
         let mut etcd = mk_cluster(dir.path(), &[], missing_tools()).etcd;
-        etcd.tls = Some(Tls { ca_file, cert_file: None, key_file: None });
+        etcd.tls = (scheme == "https").then_some(Tls { ca_file, cert_file: None, key_file: None });
         let kept = KeptConnections::with_slots(Arc::new(Semaphore::new(1)));
         Self { dir, etcd, url, accepted, controls, server, kept }
     }
@@ -158,22 +167,23 @@ impl MockMember {
 
 #[tokio::test]
 async fn only_shallow_probes_reuse_connections() {
-    let member = MockMember::start().await;
-    let probes = [
-        (Depth::Shallow, 1),
-        (Depth::Shallow, 0),
-        (Depth::Full, 1),
-        (Depth::Shallow, 0),
-        (Depth::Brief, 1),
-        (Depth::Shallow, 1),
-        (Depth::FailFast, 1),
-        (Depth::Shallow, 1),
-        (Depth::Full, 1),
-        (Depth::Full, 1),
-        (Depth::Shallow, 1),
-    ];
-    for (step, (depth, opened)) in probes.into_iter().enumerate() {
-        assert_eq!(member.probe(depth).await, Ok(opened), "probe {step}");
+    for member in MockMember::with_and_without_tls().await {
+        let probes = [
+            (Depth::Shallow, 1),
+            (Depth::Shallow, 0),
+            (Depth::Full, 1),
+            (Depth::Shallow, 0),
+            (Depth::Brief, 1),
+            (Depth::Shallow, 1),
+            (Depth::FailFast, 1),
+            (Depth::Shallow, 1),
+            (Depth::Full, 1),
+            (Depth::Full, 1),
+            (Depth::Shallow, 1),
+        ];
+        for (step, (depth, opened)) in probes.into_iter().enumerate() {
+            assert_eq!(member.probe(depth).await, Ok(opened), "probe {step}");
+        }
     }
 }
 
@@ -188,40 +198,44 @@ async fn connections_are_renewed_regularly() {
 
 #[tokio::test]
 async fn kept_connection_hides_no_exit() {
-    let mut member = MockMember::start().await;
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    member.server.abort();
-    (&mut member.server).await.unwrap_err();
-    let failure = member.probe(Depth::Shallow).await.unwrap_err();
-    assert_eq!(failure.cause, UnknownReadingCause::Refused, "{failure:?}");
+    for mut member in MockMember::with_and_without_tls().await {
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+        member.server.abort();
+        (&mut member.server).await.unwrap_err();
+        let failure = member.probe(Depth::Shallow).await.unwrap_err();
+        assert_eq!(failure.cause, UnknownReadingCause::Refused, "{failure:?}");
+    }
 }
 
 #[tokio::test]
 async fn kept_connection_hides_no_freeze() {
-    let member = MockMember::start().await;
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    member.controls.frozen.store(true, Relaxed);
-    let connections = member.kept.begin_probe(&member.etcd, Depth::Shallow);
-    let failure = connections.status(&member.url, Duration::from_millis(80)).await.unwrap_err();
-    assert_eq!(failure.cause, UnknownReadingCause::Timeout, "{failure:?}");
+    for member in MockMember::with_and_without_tls().await {
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+        member.controls.frozen.store(true, Relaxed);
+        let connections = member.kept.begin_probe(&member.etcd, Depth::Shallow);
+        let failure = connections.status(&member.url, Duration::from_millis(80)).await.unwrap_err();
+        assert_eq!(failure.cause, UnknownReadingCause::Timeout, "{failure:?}");
+    }
 }
 
 #[tokio::test]
 async fn idle_connection_allows_graceful_stop() {
-    let member = MockMember::start().await;
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    member.controls.stop.notify_one();
-    tokio::time::timeout(LIMIT, member.controls.stopped.notified()).await.unwrap();
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    for member in MockMember::with_and_without_tls().await {
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+        member.controls.stop.notify_one();
+        tokio::time::timeout(LIMIT, member.controls.stopped.notified()).await.unwrap();
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    }
 }
 
 #[tokio::test]
 async fn broken_connection_is_not_evidence() {
-    let member = MockMember::start().await;
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    member.controls.broken.store(1, Relaxed);
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    assert_eq!(member.probe(Depth::Shallow).await, Ok(0));
+    for member in MockMember::with_and_without_tls().await {
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+        member.controls.broken.store(1, Relaxed);
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(0));
+    }
 }
 
 #[tokio::test]
@@ -250,7 +264,7 @@ async fn changed_tls_files_end_reuse() {
 #[tokio::test]
 async fn expiry_or_move_ends_reuse() {
     for (ca_year, member_year) in [(2090, 2080), (2080, 2090)] {
-        let member = MockMember::with_expiries(ca_year, member_year).await;
+        let member = MockMember::with_expiries("https", ca_year, member_year).await;
         let (handshake, tls) =
             (member.connected_channel().await.handshake, member.etcd.tls.as_ref());
         assert!(handshake.is_current(tls, &member.url, start_of(2079)).await);
@@ -258,4 +272,13 @@ async fn expiry_or_move_ends_reuse() {
         let moved = member.url.replace("127.0.0.1", "127.0.0.2");
         assert!(!handshake.is_current(tls, &moved, start_of(2079)).await);
     }
+}
+
+#[tokio::test]
+async fn move_ends_reuse_without_tls() {
+    let [_, member] = MockMember::with_and_without_tls().await;
+    let handshake = member.connected_channel().await.handshake;
+    assert!(handshake.is_current(None, &member.url, start_of(2079)).await);
+    let moved = member.url.replace("127.0.0.1", "127.0.0.2");
+    assert!(!handshake.is_current(None, &moved, start_of(2079)).await);
 }
