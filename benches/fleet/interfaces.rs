@@ -28,7 +28,7 @@ const PATHS: &str = "/metrics /api/v1/openapi.json /api/v1/me /api/v1/replicas /
     /api/v1/alerts /api/v1/alerts/ALERT /api/v1/incidents /api/v1/incidents?state=open \
     /api/v1/incidents?cluster=CLUSTER&limit=1000 /api/v1/incidents/INCIDENT /api/v1/incidents/INCIDENT/report \
     /api/v1/runs /api/v1/runs?state=failed /api/v1/runs/RUN /api/v1/losses /api/v1/losses/LOSS \
-    /api/v1/why/CLUSTER /api/v1/why/INCIDENT /api/v1/why/RUN /api/v1/why/ALERT /api/v1/report?since=60d \
+    /api/v1/why/INCIDENT /api/v1/why/RUN /api/v1/why/ALERT /api/v1/report?since=60d \
     /ui /ui/pending /ui/clusters/CLUSTER /ui/clusters/CLUSTER/run /ui/incidents /ui/incidents/INCIDENT /ui/runs \
     /ui/runs/RUN /ui/losses /ui/losses/LOSS /ui/alerts /ui/history /ui/doctor /ui/audit /ui/playbooks /ui/runbooks";
 

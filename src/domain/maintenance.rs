@@ -73,7 +73,8 @@ impl RecurringWindow {
             if day < 0 { i16::from(local.days_in_month()) + day + 1 } else { day }
         };
         let days = self.days_of_month.iter();
-        let days: Vec<_> = days.map(|one| resolve_day(*one.start())..=resolve_day(*one.end())).collect();
+        let days: Vec<_> =
+            days.map(|one| resolve_day(*one.start())..=resolve_day(*one.end())).collect();
         let is_matching_day = is_in(&self.weekdays, local.weekday().to_sunday_zero_offset().into())
             && is_in(&days, local.day().into())
             && is_in(&self.months, local.month().into())
@@ -88,6 +89,10 @@ impl RecurringWindow {
         let left = Duration::from_mins(u64::try_from(end - minute).ok()?);
         let end = Time(at.0 - ms_into_minute).after(left);
         let offset_change = self.location.following(instant).next();
-        Some(offset_change.map_or(end, |offset_change| end.min(Time(offset_change.timestamp().as_millisecond()))))
+        Some(
+            offset_change.map_or(end, |offset_change| {
+                end.min(Time(offset_change.timestamp().as_millisecond()))
+            }),
+        )
     }
 }

@@ -61,7 +61,9 @@ impl Condition {
             cell.last_nodes_observation().is_some()
         };
         let (level, title) = match worst {
-            _ if cell.setup.is_removed_from_inventory => (ConditionLevel::Unknown, "Not configured"),
+            _ if cell.setup.is_removed_from_inventory => {
+                (ConditionLevel::Unknown, "Not configured")
+            }
             Some((level, kind)) => (level, kind.title()),
             None if !is_probed => (ConditionLevel::Unknown, "Not probed"),
             None if probe.is_some_and(|it| it.judgement.voters.len() == 1) => {
@@ -108,9 +110,9 @@ pub(crate) fn most_urgent_record(cell: &Cell, problems: &[Problem]) -> Option<Wh
                         .filter(|it| it.plan.scope.locks_cluster_or_control_plane())
                         .map(|it| it.id))
     });
-    if let Some(run) =
-        standalone.min_by_key(|run| (!run.is_awaiting_approval(), !run.plan.scope.locks_cluster_or_control_plane()))
-    {
+    if let Some(run) = standalone.min_by_key(|run| {
+        (!run.is_awaiting_approval(), !run.plan.scope.locks_cluster_or_control_plane())
+    }) {
         return Some(WhySubject::Run(run.id));
     }
     let Some(worst) = worst else { return latest_record(cell) };

@@ -28,7 +28,8 @@ impl FirstProbeWaits {
         now: Instant,
     ) -> BTreeSet<ClusterName> {
         let cells = state.cells();
-        let unprobed = cells.iter().filter(|cell| !cell.setup.is_removed_from_inventory && !is_probed(cell));
+        let unprobed =
+            cells.iter().filter(|cell| !cell.setup.is_removed_from_inventory && !is_probed(cell));
         let since = |name: &ClusterName| (name.clone(), self.0.get(name).copied().unwrap_or(now));
         self.0 = unprobed.map(|cell| since(cell.name())).collect();
         let waiting = self.0.iter().filter(|(_, since)| now < **since + WAIT_MAX);
@@ -38,7 +39,8 @@ impl FirstProbeWaits {
 
 fn is_probed(cell: &Cell) -> bool {
     let inventory = cell.inventory();
-    let mut calling = cell.state.open_incidents().filter(|one| one.open_ask_or_escalation.is_some());
+    let mut calling =
+        cell.state.open_incidents().filter(|one| one.open_ask_or_escalation.is_some());
     (!inventory.has_etcd() || cell.last_observation().is_some() || cell.probes.last_error.is_some())
         && (inventory.kubernetes.is_none() || cell.last_nodes_observation().is_some())
         && calling.all(|incident| cell.streaks_of(incident.id).first_sample.is_some())

@@ -28,7 +28,9 @@ pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) 
         _ => {}
     }
     let cluster = &notification.cluster;
-    let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_removed_from_inventory) else {
+    let Some(cell) =
+        state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_removed_from_inventory)
+    else {
         return Some(format!("Closed: {cluster} is no longer in the configuration."));
     };
     let run = notification.run(&cell);

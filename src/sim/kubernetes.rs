@@ -116,9 +116,13 @@ impl SimKubernetes {
             effect: effect.as_str().into(),
         });
         let others = kubelet.conditions.iter().map(|(kind, status)| (kind.as_str(), Some(*status)));
-        let conditions = std::iter::once(("Ready", holds)).chain(others).map(|(kind, holds)| {
-            NodeCondition { name: kind.into(), is_true: holds, reason: "Simulated".into(), since: None }
-        });
+        let conditions =
+            std::iter::once(("Ready", holds)).chain(others).map(|(kind, holds)| NodeCondition {
+                name: kind.into(),
+                is_true: holds,
+                reason: "Simulated".into(),
+                since: None,
+            });
         let boots = self.services.hardware.get(name).map_or(0, |hardware| hardware.boots);
         Node {
             uid: format!("uid-{}", kubelet.before).into(),
@@ -147,7 +151,11 @@ impl SimKubernetes {
             now
         };
         let lasts = Duration::from_secs(40);
-        Lease { node: name.clone(), renewal_digest: at.0 / LEASE_RENEWAL_INTERVAL_MS, duration: lasts }
+        Lease {
+            node: name.clone(),
+            renewal_digest: at.0 / LEASE_RENEWAL_INTERVAL_MS,
+            duration: lasts,
+        }
     }
 }
 

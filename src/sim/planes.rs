@@ -29,7 +29,9 @@ fn probe_host(world: &SimClusterModel, host: &HostName, now: Time) -> HostObserv
     let node = kubernetes.nodes.get(&node_on_host(host.as_str()));
     let kubelet = node.map(|node| (KUBELET, process(node.state != SimulatedNodeState::Dead)));
     let changes = kubernetes.services.troubles.get(host) == Some(&ServiceFailureCause::Starts);
-    let kubelet = kubelet.map(|(name, seen)| (name, ServiceObservation { is_starting_or_stopping: changes, ..seen }));
+    let kubelet = kubelet.map(|(name, seen)| {
+        (name, ServiceObservation { is_starting_or_stopping: changes, ..seen })
+    });
     let plane = kubernetes.services.planes.get(host);
     let server = plane.map(|plane| (API_SERVER, process(plane.is_running())));
     let services = kubelet.into_iter().chain(server);

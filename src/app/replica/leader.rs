@@ -40,8 +40,10 @@ pub(super) struct Leadership {
 impl Leadership {
     pub(super) fn new(lease: Lease, installation: String, engine: Handle) -> Self {
         let cells = engine.state().cells();
-        let recovered =
-            cells.iter().map(|cell| (cell.name().clone(), cell.state.next_position.into())).collect();
+        let recovered = cells
+            .iter()
+            .map(|cell| (cell.name().clone(), cell.state.next_position.into()))
+            .collect();
         Self { lease, installation, engine, recovered }
     }
 }
@@ -52,7 +54,8 @@ impl ShardLeader for Leadership {
     }
 
     fn stamp(&self, cluster: &ClusterName) -> LeaderStamp {
-        let position = self.engine.state().cell(cluster.as_str()).map_or(0, |cell| cell.state.next_position);
+        let position =
+            self.engine.state().cell(cluster.as_str()).map_or(0, |cell| cell.state.next_position);
         LeaderStamp { installation: self.installation.clone(), epoch: self.lease.epoch(), position }
     }
 

@@ -236,7 +236,9 @@ async fn prepare_move(
     let store = source.open_store().await?;
     let journals = replay_all_streams(&store).await?;
     for name in clusters {
-        if let Some(run) = journals.get(name).and_then(|journal| journal.state.most_important_open_run()) {
+        if let Some(run) =
+            journals.get(name).and_then(|journal| journal.state.most_important_open_run())
+        {
             bail!(
                 "cluster {name} has an open run, {}. Finish or abandon it before the move",
                 run.id.short()

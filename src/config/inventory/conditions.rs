@@ -49,7 +49,9 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Conditi
             let (message, help) =
                 ("condition types are case-sensitive", format!("did you mean `{known}`?"));
             sink.add_help(&codes::BAD_NAME, &key.span, message, help);
-        } else if let Some(entry) = read_entry(value, is_problem_when_true_by_default(&key.name), sink) {
+        } else if let Some(entry) =
+            read_entry(value, is_problem_when_true_by_default(&key.name), sink)
+        {
             table.0.insert(key.name.clone(), entry);
         }
     }

@@ -24,7 +24,8 @@ impl<'i> DuplicateClusterIndex<'i> {
         for cluster in all {
             firsts.matches.entry(cluster.matches.to_string()).or_insert(cluster);
             // Skip StatefulSets: pods in different Kubernetes clusters can have the same DNS name.
-            for member in cluster.etcd.members.iter().filter(|_| cluster.hosting_cluster.is_none()) {
+            for member in cluster.etcd.members.iter().filter(|_| cluster.hosting_cluster.is_none())
+            {
                 firsts.clients.entry(&member.client).or_insert(cluster);
             }
         }

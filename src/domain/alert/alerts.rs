@@ -95,14 +95,22 @@ impl Alerts {
         owner: impl FnOnce(&Labels) -> OwnerId,
         request: ListRequest,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        self.upsert(batch, (incoming, request.counts_as_delivery), owner, |alert, incoming, batch| {
-            alert.apply_listed(incoming, request, batch.at)
-        })
+        self.upsert(
+            batch,
+            (incoming, request.counts_as_delivery),
+            owner,
+            |alert, incoming, batch| alert.apply_listed(incoming, request, batch.at),
+        )
     }
 
     /// Resolves an alert that is missing from Alertmanager's list, which was requested at `requested_at`. Returns
     /// `None` without resolving it if it was received since then, or if no earlier list contained it.
-    pub fn resolve_unlisted(&mut self, id: i64, requested_at: Time, now: Time) -> Option<AlertUpdate> {
+    pub fn resolve_unlisted(
+        &mut self,
+        id: i64,
+        requested_at: Time,
+        now: Time,
+    ) -> Option<AlertUpdate> {
         self.update_if(
             id,
             |alert| alert.listed && alert.seen_at < requested_at,
@@ -129,11 +137,15 @@ impl Alerts {
             batch.previous_id = Some(alert.id);
             apply(alert, &incoming, batch)
         };
-        if let Some(update) = next_id.and_then(|id| self.update_if(id, has_same_labels, &mut apply)) {
+        if let Some(update) = next_id.and_then(|id| self.update_if(id, has_same_labels, &mut apply))
+        {
             return Ok(update);
         }
         let fingerprint = fingerprint(&incoming.labels);
-        let id = self.by_fingerprint(fingerprint).find(|alert| has_same_labels(alert)).map(|alert| alert.id);
+        let id = self
+            .by_fingerprint(fingerprint)
+            .find(|alert| has_same_labels(alert))
+            .map(|alert| alert.id);
         match id.and_then(|id| self.update_if(id, has_same_labels, apply)) {
             Some(update) => Ok(update),
             None => self.insert_new(fingerprint, batch, (incoming, counts_as_delivery), owner),
@@ -185,13 +197,18 @@ impl Alerts {
             let usage = self.usage_by_class[0].total + self.usage_by_class[1].total;
             let fits = self.limits.has_capacity_for(usage, labels)
                 && (owner != OwnerId::NONE
-                    || self.limits.unmatched().has_capacity_for(self.usage_by_class[class_index].total, labels));
+                    || self
+                        .limits
+                        .unmatched()
+                        .has_capacity_for(self.usage_by_class[class_index].total, labels));
             if fits {
                 return Ok(());
             }
             // An alert that matches a cluster (class 0) may evict from both classes, and any other only from class 1.
-            let oldest =
-                self.usage_by_class[class_index..].iter().filter_map(AlertClassUsage::oldest_resolved).min();
+            let oldest = self.usage_by_class[class_index..]
+                .iter()
+                .filter_map(AlertClassUsage::oldest_resolved)
+                .min();
             let (_, id) = oldest.ok_or(AlertTableFull { unmatched: owner == OwnerId::NONE })?;
             batch.evicted.extend(self.forget(id));
         }
@@ -260,7 +277,8 @@ impl Alerts {
         if let Some(alert) = after {
             self.usage_by_class[alert.owner.usage_index()].add(alert);
         }
-        let (old_owner, new_owner) = (before.map(|alert| alert.owner), after.map(|alert| alert.owner));
+        let (old_owner, new_owner) =
+            (before.map(|alert| alert.owner), after.map(|alert| alert.owner));
         if old_owner == new_owner {
             return;
         }
@@ -313,8 +331,11 @@ impl Alerts {
         owner: OwnerId,
         after: Option<i64>,
     ) -> impl Iterator<Item = &Arc<Alert>> {
-        let ids =
-            self.ids_by_owner.get(&owner).into_iter().flat_map(move |ids| ids.range(range_after(after)));
+        let ids = self
+            .ids_by_owner
+            .get(&owner)
+            .into_iter()
+            .flat_map(move |ids| ids.range(range_after(after)));
         ids.filter_map(|id| self.rows.get(id))
     }
 

@@ -150,7 +150,8 @@ impl Alert {
         }
         let is_first_delivery = incoming.firing && !self.delivered;
         self.delivered |= incoming.firing;
-        let clears_silence = incoming.firing && self.silenced && now.since(self.silenced_at) > GROUP_INTERVAL;
+        let clears_silence =
+            incoming.firing && self.silenced && now.since(self.silenced_at) > GROUP_INTERVAL;
         self.silenced &= !clears_silence;
         self.merge_incoming(incoming, is_first_delivery || clears_silence, now)
     }
@@ -240,13 +241,22 @@ impl Alert {
 
     /// Whether `incoming` is about an earlier period of firing that has already ended, because it was delayed or its
     /// sender lags. `ignored_as_stale` holds the row IDs that this batch has already ignored.
-    fn is_stale_delivery(&self, incoming: &Incoming, ignored_as_stale: &BTreeSet<i64>, now: Time) -> bool {
+    fn is_stale_delivery(
+        &self,
+        incoming: &Incoming,
+        ignored_as_stale: &BTreeSet<i64>,
+        now: Time,
+    ) -> bool {
         if incoming.firing {
             let began_before_resolve = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
             let is_first_batch = !self.has_ignored_firing || ignored_as_stale.contains(&self.id);
             let is_soon_after_resolve = now.since(self.changed_at) <= GROUP_INTERVAL;
             let is_same_sender = incoming.starts_at == self.starts_at;
-            return !self.firing && began_before_resolve && is_same_sender && is_first_batch && is_soon_after_resolve;
+            return !self.firing
+                && began_before_resolve
+                && is_same_sender
+                && is_first_batch
+                && is_soon_after_resolve;
         }
         // A resolve is stale if it ends no later than the last resolve, or if both its start and its end precede the
         // start of the current firing. Its end alone is not enough, because a sender may report an end that precedes

@@ -292,7 +292,8 @@ impl Matchers {
 
     /// The value that an `=` matcher requires for the label `name`. It may be empty.
     pub fn required_value(&self, name: &str) -> Option<&str> {
-        let mut on_label = self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
+        let mut on_label =
+            self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
         on_label.find_map(|matcher| match &matcher.test {
             MatcherValue::Equal(value) => Some(value.as_str()),
             MatcherValue::Pattern(..) => None,

@@ -94,7 +94,8 @@ impl FaultAlerts<'_> {
     /// Whether a silence that allows the alert `name` is meant for this fault. It is if that alert describes the fault,
     /// or if the silence leaves no other alert that could report it.
     fn coverage_of_name(&self, name: &str, silence: &Matchers) -> Coverage {
-        let are_all_names_known = self.signals.iter().all(|signal| allows_only_literal_names(signal));
+        let are_all_names_known =
+            self.signals.iter().all(|signal| allows_only_literal_names(signal));
         let mut unsilenced = self.names().filter(|other| !silence.allows(ALERT_NAME, other));
         let is_unrelated = |other: &str| self.describes_fault.get(other) == Some(&false);
         match self.describes_fault.get(name) {
@@ -164,7 +165,8 @@ impl Silence {
             signal.allows(ALERT_NAME, name) && self.matchers.allows(ALERT_NAME, name)
         });
         let found = shared.map(|name| fault.coverage_of_name(name, &self.matchers)).max();
-        let has_literal_names = literal_names(signal).next().is_some() || allows_only_literal_names(&self.matchers);
+        let has_literal_names =
+            literal_names(signal).next().is_some() || allows_only_literal_names(&self.matchers);
         found.unwrap_or(if has_literal_names { Coverage::No } else { Coverage::Unknown })
     }
 }

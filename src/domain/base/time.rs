@@ -55,7 +55,8 @@ impl FromStr for Time {
 
     /// RFC 3339, with any offset and any number of decimals (cut to milliseconds).
     fn from_str(text: &str) -> Result<Self, TimeError> {
-        let parse_with_jiff = || text.parse::<jiff::Timestamp>().ok().map(|at| Self(at.as_millisecond()));
+        let parse_with_jiff =
+            || text.parse::<jiff::Timestamp>().ok().map(|at| Self(at.as_millisecond()));
         let at = text::parse_timestamp(text.as_bytes()).or_else(parse_with_jiff);
         at.filter(|at| (Self::MIN..=Self::MAX).contains(at)).ok_or_else(|| TimeError(text.into()))
     }
@@ -129,8 +130,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     while !rest.is_empty() {
         let digits_end = rest.find(|c: char| !c.is_ascii_digit()).filter(|n| *n > 0);
         let digits_end = digits_end.ok_or_else(syntax_error)?;
-        let unit_end =
-            rest[digits_end..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |n| n + digits_end);
+        let unit_end = rest[digits_end..]
+            .find(|c: char| c.is_ascii_digit())
+            .map_or(rest.len(), |n| n + digits_end);
         let factor: u64 = match &rest[digits_end..unit_end] {
             "ms" => 1,
             "s" => 1000,

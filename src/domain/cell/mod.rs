@@ -322,12 +322,20 @@ impl Cell {
     /// result.
     pub fn step(&self, inputs: &[Input], now: Time) -> CellTransition {
         let has_open_incident = self.state.open_incidents().next().is_some();
-        self.clone_with_cache(has_open_incident).step_with(inputs, now, CellDraft::advance_open_runs)
+        self.clone_with_cache(has_open_incident).step_with(
+            inputs,
+            now,
+            CellDraft::advance_open_runs,
+        )
     }
 
     fn clone_with_cache(&self, caches_cluster_variable: bool) -> Self {
-        let cluster_variable = || (Arc::clone(self.inventory()), respond::variables::cluster_variable(self));
-        Self { cached_cluster_variable: caches_cluster_variable.then(cluster_variable), ..self.clone() }
+        let cluster_variable =
+            || (Arc::clone(self.inventory()), respond::variables::cluster_variable(self));
+        Self {
+            cached_cluster_variable: caches_cluster_variable.then(cluster_variable),
+            ..self.clone()
+        }
     }
 
     fn step_with(
@@ -398,7 +406,8 @@ impl Cell {
 
     /// The most important open run that is a repair, and is neither waiting for an operator nor queued.
     pub fn active_repair_run(&self) -> Option<&crate::run::state::Run> {
-        let mut runs = self.state.most_important_open_run().into_iter().chain(self.state.open_runs());
+        let mut runs =
+            self.state.most_important_open_run().into_iter().chain(self.state.open_runs());
         runs.find(|run| {
             !run.waits_for_operator()
                 && !run.plan.is_routine()

@@ -43,10 +43,9 @@ impl ProbeState {
             // A check's failures are trusted only after it has seen its member serving, which cannot happen while the
             // member is down. So keep the state from before the change in `trust_before_change`, to restore that trust if the
             // inventory entry is reverted.
-            let earlier_trust = self
-                .trust_before_change
-                .take()
-                .filter(|earlier_trust| earlier_trust.quorum_read.began == last_known.quorum_read.began);
+            let earlier_trust = self.trust_before_change.take().filter(|earlier_trust| {
+                earlier_trust.quorum_read.began == last_known.quorum_read.began
+            });
             let mut earlier_trust = earlier_trust.unwrap_or_else(|| last_known.clone());
             Arc::make_mut(&mut earlier_trust)
                 .rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
@@ -54,8 +53,8 @@ impl ProbeState {
             last_known.rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
             last_known.retain_trust(&self.config_hashes, &earlier_trust);
             last_known.config_hashes.clone_from(&self.config_hashes);
-            self.trust_before_change =
-                Some(earlier_trust).filter(|earlier_trust| earlier_trust.config_hashes != self.config_hashes);
+            self.trust_before_change = Some(earlier_trust)
+                .filter(|earlier_trust| earlier_trust.config_hashes != self.config_hashes);
         }
     }
 }
@@ -111,7 +110,9 @@ impl CellDraft {
         }
         let setup = &self.cell.setup;
         let is_same_inventory_entry = Arc::ptr_eq(&before.cluster, &setup.cluster);
-        if !is_same_inventory_entry || before.is_removed_from_inventory != setup.is_removed_from_inventory {
+        if !is_same_inventory_entry
+            || before.is_removed_from_inventory != setup.is_removed_from_inventory
+        {
             self.cell.probes.discard_results(self.now);
             self.cell.probes.alert_fetch_due = self.now;
             self.cell.polls = QueryPolls::new_sync();
@@ -174,7 +175,8 @@ impl CellDraft {
         if setup.cluster.alertmanager.is_some() {
             signals.silences.clone_from(&before.silences);
         }
-        let cluster_alerts = before.alerts().filter(|alert| setup.cluster.matches.matches(&alert.labels));
+        let cluster_alerts =
+            before.alerts().filter(|alert| setup.cluster.matches.matches(&alert.labels));
         for alert in cluster_alerts {
             signals.index_alert(&setup.cluster.name, &setup.rules.responses, alert, self.now);
         }

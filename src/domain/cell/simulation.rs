@@ -123,7 +123,8 @@ impl Cell {
         let signals = subject_signals(self, subject, response, now);
         let mut bindings = response_bindings(self, subject, &signals, now);
         let evaluate = |variables: &Bindings| {
-            let rung = response.first_eligible_rung(incident.next_rung..response.ladder.len(), variables);
+            let rung =
+                response.first_eligible_rung(incident.next_rung..response.ladder.len(), variables);
             (response.evaluate_confirm(variables).ok(), rung.map(|(index, _)| index))
         };
         let completeness = |streaks: &Streaks, at: Time| {

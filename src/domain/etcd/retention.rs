@@ -146,7 +146,8 @@ impl Retention {
         let pinned = self.pins.iter().filter_map(|pin| intact.iter().find(|it| it.at <= *pin));
         // A fall in revision suggests that the cluster restarted empty, even if the journal that would say so is lost.
         // The newer backup stays too, so that the fall still shows once the cluster has passed the old revision.
-        let around_revision_drops = intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
+        let around_revision_drops =
+            intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
         (before_rebuilds.chain(pinned).chain(around_revision_drops).map(|backup| backup.run))
             .chain(self.newest(backups).map(|backup| backup.run))
             .chain(of_later_runs)

@@ -200,12 +200,18 @@ impl<'a> Machines<'a> {
         let of_nodes = nodes.filter_map(|(_, state)| state.host.as_ref());
         self.cluster.hosts.keys().chain(of_nodes).find(|other| {
             other.as_str() != host
-                && self.power_of(other.as_str()).is_some_and(|it| it.controller_and_machine() == entry)
+                && self
+                    .power_of(other.as_str())
+                    .is_some_and(|it| it.controller_and_machine() == entry)
         })
     }
 
     /// Why a host must stay off because of its etcd member, which could bring back data that the cluster has given up.
-    pub(crate) fn member_reason_to_stay_off(self, host: &str, etcd: &EtcdJudgement) -> Option<String> {
+    pub(crate) fn member_reason_to_stay_off(
+        self,
+        host: &str,
+        etcd: &EtcdJudgement,
+    ) -> Option<String> {
         let mut members = etcd.members.iter().filter(|(_, state)| state.host.as_str() == host);
         members.find_map(|(name, state)| {
             let lost = state.permanence.map(|_| "is permanently lost");

@@ -115,7 +115,8 @@ fn detect_invalid_certificate(
 ) -> Option<(ServiceFailureCause, String)> {
     let own = host.certificates.iter().filter(|entry| entry.service == service);
     let mut certificates = own.map(|entry| &entry.certificate);
-    let invalid = certificates.find(|validity| host.now >= validity.until || host.now < validity.from)?;
+    let invalid =
+        certificates.find(|validity| host.now >= validity.until || host.now < validity.from)?;
     let when = if host.now < invalid.from {
         format!("is not valid before {}; check the clock", text::time(invalid.from))
     } else {
@@ -153,7 +154,9 @@ fn detect_failed_dependency(
 ) -> Option<(ServiceFailureCause, String)> {
     let is_down = |name: &str| {
         let dependency = host.services.get(name);
-        dependency.is_some_and(|dependency| dependency.process.is_none() && !dependency.is_starting_or_stopping)
+        dependency.is_some_and(|dependency| {
+            dependency.process.is_none() && !dependency.is_starting_or_stopping
+        })
     };
     let needs_runtime = observed.is_pod || service == KUBELET;
     if needs_runtime && is_down(RUNTIME) {
@@ -186,7 +189,8 @@ fn diagnose_process(
     readiness: Option<(ApiServerStatus, String)>,
     now: Time,
 ) -> (ServiceFailureCause, String) {
-    let last_line = observed.log_lines.last().map_or_default(|line| format!("; last log line: {line}"));
+    let last_line =
+        observed.log_lines.last().map_or_default(|line| format!("; last log line: {line}"));
     let restarts_text =
         format!("{service} has restarted {}{last_line}", text::count(observed.restarts, "time"));
     let Some(process) = observed.process else {

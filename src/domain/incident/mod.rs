@@ -449,7 +449,8 @@ impl Incident {
                 link_text(*cause)
             }
             IncidentEvent::Decided { action, reason, text, until, verdict, playbook, basis: _ } => {
-                let new_playbook = playbook.as_ref().filter(|it| !self.skipped_in_observe_mode.contains(it));
+                let new_playbook =
+                    playbook.as_ref().filter(|it| !self.skipped_in_observe_mode.contains(it));
                 self.skipped_in_observe_mode.extend(new_playbook.cloned());
                 let (action, reason) = (action.clone(), reason.clone());
                 let text = text.clone();

@@ -118,8 +118,8 @@ impl ClusterMatcherIndex {
         });
         let candidates = indexed.map(|(_, index)| *index).chain(self.unindexed.iter().copied());
         let candidates = candidates.map(|index| index as usize);
-        let matched =
-            candidates.filter(move |index| named.is_none() && self.clusters[*index].1.matches(labels));
+        let matched = candidates
+            .filter(move |index| named.is_none() && self.clusters[*index].1.matches(labels));
         named.into_iter().chain(matched)
     }
 }

@@ -84,9 +84,10 @@ impl DiscoveredMembers {
     /// Only the members of the cluster `id`. `None` if that is all of them, or none.
     pub(crate) fn narrowed_to(&self, id: EtcdId) -> Option<Self> {
         let in_cluster = || self.members.iter().filter(move |one| one.cluster_id == id);
-        (1..self.members.len())
-            .contains(&in_cluster().count())
-            .then(|| Self { endpoints: self.endpoints.clone(), members: in_cluster().cloned().collect() })
+        (1..self.members.len()).contains(&in_cluster().count()).then(|| Self {
+            endpoints: self.endpoints.clone(),
+            members: in_cluster().cloned().collect(),
+        })
     }
 }
 

@@ -214,7 +214,10 @@ impl ClusterState {
         };
         let since = self.health.get(&change.component).map_or(at, |before| before.since);
         let changed = (since != at).then_some(at);
-        self.health.insert_mut(change.component.clone(), UnhealthyState { since, verdict_changed_at: changed, current: verdict });
+        self.health.insert_mut(
+            change.component.clone(),
+            UnhealthyState { since, verdict_changed_at: changed, current: verdict },
+        );
     }
 
     /// Marks a subject as healthy. An empty ledger is dropped, because alert labels can create any number of subjects.
@@ -262,10 +265,12 @@ impl ClusterState {
             incident.is_diagnosing()
                 || runs.any(|run| run.finished.is_none() || self.has_tracked_leftovers(run))
         };
-        let incidents = incidents.filter(|incident| is_expired(incident.closed.as_ref().map(|(_, at)| *at)));
+        let incidents =
+            incidents.filter(|incident| is_expired(incident.closed.as_ref().map(|(_, at)| *at)));
         let incidents = incidents.filter(|incident| !has_open_run(incident));
         let incidents: Vec<IncidentId> = incidents.map(|incident| incident.id).collect();
-        let runs = self.runs.values().filter(|run| is_expired(run.finished.as_ref().map(|(.., at)| *at)));
+        let runs =
+            self.runs.values().filter(|run| is_expired(run.finished.as_ref().map(|(.., at)| *at)));
         let runs: Vec<RunId> =
             runs.filter(|run| !self.has_tracked_leftovers(run)).map(|run| run.id).collect();
         for id in &incidents {

@@ -73,8 +73,10 @@ impl Run {
                 || (call.traits.changes == ChangeScope::Membership && call.traits.has_no_rollback)
         };
         if self.built_cluster_id.is_some() && self.point_of_no_return.is_some() {
-            let survivor_choices = self.started_actions().filter(|(_, call, _)| call.traits.selects_survivor);
-            let others = survivor_choices.filter_map(|(.., state)| state.output()?["others"].as_array());
+            let survivor_choices =
+                self.started_actions().filter(|(_, call, _)| call.traits.selects_survivor);
+            let others =
+                survivor_choices.filter_map(|(.., state)| state.output()?["others"].as_array());
             names.extend(others.flatten().filter_map(Json::as_str));
         } else if self.started_actions().any(|(_, call, _)| adds_or_removes_member(call)) {
             for (path, call, state) in self.started_actions() {

@@ -61,7 +61,8 @@ impl ClusterState {
 
     /// The positions of the health records that this state has and `later` has pruned, oldest first.
     pub fn pruned_health_positions(&self, later: &Self) -> Vec<u64> {
-        let first_kept = later.health_index.records.first().map_or(u64::MAX, |(position, _)| *position);
+        let first_kept =
+            later.health_index.records.first().map_or(u64::MAX, |(position, _)| *position);
         let positions = self.health_index.records.iter().map(|(position, _)| *position);
         positions.take_while(|position| *position < first_kept).collect()
     }

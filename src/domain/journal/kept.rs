@@ -32,7 +32,10 @@ pub fn retained_data_dirs(
             let data = member.data_dir.as_path();
             let wal = member.wal_dir.as_ref().filter(|dir| !dir.starts_with(data.join("member")));
             let wal_parent = wal.and_then(|dir| dir.parent()).filter(|dir| *dir != data);
-            std::iter::once(data).chain(wal_parent).map(|dir| dir.join(".quorate").join(&run)).collect()
+            std::iter::once(data)
+                .chain(wal_parent)
+                .map(|dir| dir.join(".quorate").join(&run))
+                .collect()
         }
     }
 }
@@ -157,7 +160,9 @@ impl RetainedRunFiles {
                 files.members.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
                 files
             }
-            RetainedFilesEvent::Stopped { why } => Self { removal_stopped: Some((at, why)), ..before? },
+            RetainedFilesEvent::Stopped { why } => {
+                Self { removal_stopped: Some((at, why)), ..before? }
+            }
         })
     }
 
@@ -173,6 +178,8 @@ impl RetainedRunFiles {
 
     /// Whether a removal is requested and has neither finished nor stopped.
     pub fn is_removal_pending(&self) -> bool {
-        self.removal_request.is_some() && self.removal_stopped.is_none() && self.has_remaining_files()
+        self.removal_request.is_some()
+            && self.removal_stopped.is_none()
+            && self.has_remaining_files()
     }
 }

@@ -90,7 +90,8 @@ pub(crate) fn data_reading<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Reading<DataDirReading>, D::Error> {
     let mut reading = Reading::<DataDirReading>::deserialize(from)?;
-    let reports_foreign_data = reading.detail().is_some_and(|text| text.starts_with("another member's data"));
+    let reports_foreign_data =
+        reading.detail().is_some_and(|text| text.starts_with("another member's data"));
     reading.is_foreign_data |= reports_foreign_data;
     Ok(reading)
 }

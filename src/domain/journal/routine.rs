@@ -81,7 +81,10 @@ impl PlaybookRunHistory {
             }
             Outcome::Cancelled => {} // A cancelled run is not a failure.
             Outcome::Failed | Outcome::Undone | Outcome::Parked => {
-                let broken = run.steps.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
+                let broken = run
+                    .steps
+                    .iter()
+                    .filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
                 // Report the latest failed step, preferring one whose action started. If an `expect` step failed
                 // because an action did, this picks the action, which is more informative.
                 let last = broken.max_by_key(|(_, state)| (state.started, state.at, state.order));
@@ -133,7 +136,8 @@ impl PlaybookRunHistory {
         if self.pending_upload.is_some() {
             return self.ended_at.after((every / UPLOAD_RETRIES_MIN).min(RETRY_DELAY_MAX));
         }
-        let last_success = self.succeeded_at.filter(|at| history_began.is_none_or(|began| began <= *at));
+        let last_success =
+            self.succeeded_at.filter(|at| history_began.is_none_or(|began| began <= *at));
         // Always leave a gap between runs, so that other waiting work can start.
         let earliest = self.ended_at.after(every.min(RETRY_DELAY_MAX));
         last_success.map_or(earliest, |at| at.after(every).max(earliest))

@@ -126,7 +126,11 @@ impl Snapshot {
             replay_positions: positions,
             incidents: final_incidents.into_iter().map(Incident::to_summary).collect(),
             runs: final_runs.into_iter().map(Summary::from).collect(),
-            ledgers: state.ledgers.iter().map(|(subject, ledger)| (subject.clone(), ledger.clone())).collect(),
+            ledgers: state
+                .ledgers
+                .iter()
+                .map(|(subject, ledger)| (subject.clone(), ledger.clone()))
+                .collect(),
             losses: state.losses.values().cloned().collect(),
             attested: state.attested.clone(),
             paused: state.paused.clone(),
@@ -138,7 +142,11 @@ impl Snapshot {
                 .map(|(component, unhealthy)| (component.clone(), unhealthy.clone()))
                 .collect(),
             routines: state.routines.clone(),
-            retained_files: state.retained_files.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
+            retained_files: state
+                .retained_files
+                .iter()
+                .map(|(run, kept)| (*run, kept.clone()))
+                .collect(),
             disruptions: (*state.disruptions).clone(),
             power_mappings: (*state.power_mappings).clone(),
             boot_risks: (*state.boot_risks).clone(),
@@ -151,7 +159,8 @@ impl Snapshot {
 
     /// The incidents and runs in this snapshot that `state` still holds in full.
     pub fn newly_summarized(&self, state: &ClusterState) -> SummarizedIds {
-        let is_full_incident = |id: &IncidentId| state.incidents.get(id).is_some_and(|one| !one.is_summary());
+        let is_full_incident =
+            |id: &IncidentId| state.incidents.get(id).is_some_and(|one| !one.is_summary());
         let is_full_run = |id: &RunId| state.runs.get(id).is_some_and(|one| !one.is_summary());
         SummarizedIds {
             incidents: self.incidents.iter().map(|one| one.id).filter(is_full_incident).collect(),

@@ -55,9 +55,7 @@ impl Heartbeats {
         let heartbeats = leases.iter().map(|lease| {
             let Lease { renewal_digest: renewed, duration, .. } = *lease;
             let renewal = match before.get(&lease.node) {
-                Some(before) if before.renewed == renewed => {
-                    LeaseRenewals { duration, ..*before }
-                }
+                Some(before) if before.renewed == renewed => LeaseRenewals { duration, ..*before },
                 before => LeaseRenewals {
                     renewed,
                     since: now,
@@ -148,7 +146,11 @@ mod tests {
     fn two_renewals_date_from_preceding_probe() {
         let mut heartbeats = Heartbeats::default();
         let mut hear = |at: i64, renewed| {
-            let lease = Lease { node: "n1".into(), renewal_digest: renewed, duration: Duration::from_secs(40) };
+            let lease = Lease {
+                node: "n1".into(),
+                renewal_digest: renewed,
+                duration: Duration::from_secs(40),
+            };
             heartbeats.record_leases(&[lease], Time(at), Time(at + 1));
             heartbeats.renewed_twice_since(&"n1".into()).map(|at| at.0)
         };
@@ -160,7 +162,8 @@ mod tests {
     #[test]
     fn forget_clears_stale_lease_history() {
         let mut heartbeats = Heartbeats::default();
-        let lease = Lease { node: "n1".into(), renewal_digest: 1, duration: Duration::from_secs(4) };
+        let lease =
+            Lease { node: "n1".into(), renewal_digest: 1, duration: Duration::from_secs(4) };
         heartbeats.record_leases(std::slice::from_ref(&lease), Time(0), Time(0));
         heartbeats.record_leases(std::slice::from_ref(&lease), Time(9_000), Time(9_000));
         assert_eq!(

@@ -45,11 +45,14 @@ pub fn other_controller_activity(node: &Node) -> Option<&'static str> {
     let is_marked = |key: &str, idle: &str| {
         node.controller_annotations.iter().any(|(name, value)| &**name == key && &**value != idle)
     };
-    let taint = CONTROLLER_TAINTS.iter().find(|(key, _)| has_taint(key)).map(|(_, activity)| *activity);
+    let taint =
+        CONTROLLER_TAINTS.iter().find(|(key, _)| has_taint(key)).map(|(_, activity)| *activity);
     let mark = || CONTROLLER_ANNOTATIONS.iter().find(|(key, idle, _)| is_marked(key, idle));
-    let [current, desired] = MACHINE_CONFIG_ANNOTATIONS
-        .map(|key| node.controller_annotations.iter().find(|(name, _)| &**name == key).map(|(_, value)| value));
-    let is_config_update_due = current.zip(desired).is_some_and(|(current, desired)| current != desired);
+    let [current, desired] = MACHINE_CONFIG_ANNOTATIONS.map(|key| {
+        node.controller_annotations.iter().find(|(name, _)| &**name == key).map(|(_, value)| value)
+    });
+    let is_config_update_due =
+        current.zip(desired).is_some_and(|(current, desired)| current != desired);
     taint
         .or_else(|| mark().map(|(_, _, activity)| *activity))
         .or(is_config_update_due.then_some(MACHINE_CONFIG_UPDATE_REASON))

@@ -20,11 +20,13 @@ pub fn match_nodes_to_hosts<'a>(
 ) -> BTreeMap<NodeName, HostName> {
     let host_by_machine_id =
         index_unique(hosts.clone().filter_map(|(name, machine, ..)| Some((machine?, name))));
-    let host_by_provider_id = index_unique(hosts.clone().filter_map(|(name, .., id)| Some((id?, name))));
+    let host_by_provider_id =
+        index_unique(hosts.clone().filter_map(|(name, .., id)| Some((id?, name))));
     let node_by_provider_id = index_unique(
         nodes.iter().filter_map(|(name, node)| Some((node.provider_id.as_deref()?, name))),
     );
-    let host_by_address = index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
+    let host_by_address =
+        index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
     let node_by_machine_id =
         index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine_id?, name))));
     // Match by an address only if exactly one node has it: a machine that rejoined under a new name shares its address
@@ -41,11 +43,21 @@ pub fn match_nodes_to_hosts<'a>(
         *host_by_machine_id.get(&machine?)?
     };
     let found = nodes.iter().filter_map(|(name, node)| {
-        let id = node.provider_id.as_deref().filter(|id| node_by_provider_id.get(id) == Some(&Some(name)));
+        let id = node
+            .provider_id
+            .as_deref()
+            .filter(|id| node_by_provider_id.get(id) == Some(&Some(name)));
         let by_provider = id.and_then(|id| *host_by_provider_id.get(id)?);
-        let unique_addresses = node.addresses.iter().filter(|address| node_by_address.get(&***address) == Some(&Some(name)));
-        let mut by_address = unique_addresses.filter_map(|address| *host_by_address.get(&**address)?);
-        Some((name.clone(), by_machine(name).or(by_provider).or_else(|| by_address.next())?.clone()))
+        let unique_addresses = node
+            .addresses
+            .iter()
+            .filter(|address| node_by_address.get(&***address) == Some(&Some(name)));
+        let mut by_address =
+            unique_addresses.filter_map(|address| *host_by_address.get(&**address)?);
+        Some((
+            name.clone(),
+            by_machine(name).or(by_provider).or_else(|| by_address.next())?.clone(),
+        ))
     });
     let mut found: BTreeMap<NodeName, HostName> = found.collect();
     // A kubelet can report any address. If several nodes map to one host, keep only a match by machine ID.
@@ -54,7 +66,9 @@ pub fn match_nodes_to_hosts<'a>(
         Some((host.clone(), ()))
     });
     let claimed_hosts = index_unique(claimed_hosts);
-    found.retain(|name, host| by_machine(name).is_some() || claimed_hosts.get(host) == Some(&Some(())));
+    found.retain(|name, host| {
+        by_machine(name).is_some() || claimed_hosts.get(host) == Some(&Some(()))
+    });
     found
 }
 

@@ -367,7 +367,8 @@ fn assess_node(
         }
         (NodeLeaseState::Still(span), _) => {
             // The span counts from when this process first read the lease.
-            let ready = node.conditions.iter().find(|it| &*it.name == "Ready" && is_ready.is_none());
+            let ready =
+                node.conditions.iter().find(|it| &*it.name == "Ready" && is_ready.is_none());
             let lost_at = ready.and_then(|ready| ready.since);
             let span = lost_at.map_or(span, |at| span.max(inputs.now.since(at)));
             (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, is_ready == Some(true)))
@@ -446,8 +447,10 @@ impl Judgement {
         let is_unreachable = |state: &&mut NodeState| state.verdict == NodeVerdict::Unreachable;
         let excluded = self.nodes.values().filter(|state| state.verdict == NodeVerdict::Excluded);
         let all = self.nodes.len() - excluded.count();
-        let mut unreachable: Vec<&mut NodeState> = self.nodes.values_mut().filter(is_unreachable).collect();
-        if unreachable.len() < SHARED_FAULT_MIN_NODES || unreachable.len() * 100 < all * SHARED_FAULT_MIN_PERCENT
+        let mut unreachable: Vec<&mut NodeState> =
+            self.nodes.values_mut().filter(is_unreachable).collect();
+        if unreachable.len() < SHARED_FAULT_MIN_NODES
+            || unreachable.len() * 100 < all * SHARED_FAULT_MIN_PERCENT
         {
             return;
         }

@@ -200,10 +200,10 @@ pub struct ActionSpec {
     /// The name of an argument with which a call can declare what it changes. Its value is one of
     /// [`ChangeScope::DECLARABLE_LABELS`]. For such an action, `changes` is the worst case, used if a call declares
     /// nothing.
-    pub changes_by: Option<&'static changes_argument>,
+    pub changes_argument: Option<&'static str>,
     /// The name of the argument that holds a Prometheus query. Its values are escaped, and `verify.query` calls this
     /// action.
-    pub promql_in: Option<&'static promql_argument>,
+    pub promql_argument: Option<&'static str>,
     /// Whether the action cannot be rolled back. As a step, it must be at or after the point of no return. It is
     /// unrestricted in `undo` and `finally`.
     pub has_no_rollback: bool,
@@ -237,9 +237,9 @@ pub struct ActionSpec {
     /// What the action does with backups. If set, the executor tells it which ones must stay.
     pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
-    pub size_in: Option<&'static data_size_field>,
+    pub data_size_field: Option<&'static str>,
     /// The output field whose text expressions can read as JSON, in `output.json`.
-    pub json_in: Option<&'static json_field>,
+    pub json_field: Option<&'static str>,
     /// Whether the action verifies that all members hold the same data.
     pub verifies_data: bool,
     /// Whether an operator must review the action. A playbook that calls it requests approval in every mode.
@@ -350,7 +350,8 @@ impl ActionSpec {
         &self,
         string_argument: impl FnOnce(&str) -> Option<&'a str>,
     ) -> (ChangeScope, OnResume) {
-        match self.changes_argument.and_then(string_argument).and_then(ChangeScope::parse_declared) {
+        match self.changes_argument.and_then(string_argument).and_then(ChangeScope::parse_declared)
+        {
             Some(ChangeScope::Nothing) => (ChangeScope::Nothing, OnResume::Rerun),
             Some(changes) => (changes, self.on_resume),
             None => (self.changes, self.on_resume),
@@ -575,7 +576,14 @@ impl Failure {
     /// A failure of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (message, output) = (message.into(), String::new());
-        Self { kind, message, still_running: false, did_nothing: false, connection_was_lost: false, output }
+        Self {
+            kind,
+            message,
+            still_running: false,
+            did_nothing: false,
+            connection_was_lost: false,
+            output,
+        }
     }
 
     /// Marks the failure as known to have changed nothing.

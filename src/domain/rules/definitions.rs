@@ -200,7 +200,9 @@ impl Definitions {
             }
             let substituted_bytes = &mut sink.substituted_bytes;
             let result: Result<(), CompileProblem> = match &mut expression {
-                ExpressionMut::Expr(expr) => self.substitutions.apply(expr, substituted_bytes).map(|new| **expr = new),
+                ExpressionMut::Expr(expr) => {
+                    self.substitutions.apply(expr, substituted_bytes).map(|new| **expr = new)
+                }
                 ExpressionMut::Template(template) => self
                     .substitutions
                     .apply_to_template(template, substituted_bytes)

@@ -89,7 +89,10 @@ fn describe(field: &Field, parent: &str) -> Vec<VariableDoc> {
     };
     let prefix = format!("{path}{suffix}.");
     let record_doc = (!field.about.is_empty()).then_some((path, None, field.about));
-    record_doc.into_iter().chain(flatten(fields).flat_map(|field| describe(field, &prefix))).collect()
+    record_doc
+        .into_iter()
+        .chain(flatten(fields).flat_map(|field| describe(field, &prefix)))
+        .collect()
 }
 
 #[cfg(test)]

@@ -45,7 +45,8 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     let mut sinks: Vec<DiagnosticSink<'_>> =
         files.iter().map(|(name, text)| DiagnosticSink::new(name, text)).collect();
     let unreadable = &mut loader.callees.unreadable;
-    let documents_by_file: Vec<_> = sinks.iter_mut().map(|sink| parse_yaml_documents(sink, unreadable)).collect();
+    let documents_by_file: Vec<_> =
+        sinks.iter_mut().map(|sink| parse_yaml_documents(sink, unreadable)).collect();
     for (index, (documents, sink)) in documents_by_file.iter().zip(&mut sinks).enumerate() {
         loader.add_file(index, documents, sink);
     }
@@ -168,7 +169,8 @@ impl<'d> Loader<'d> {
         self.callees.names =
             self.names_of_kind(DocumentKind::Playbook).into_iter().map(str::to_owned).collect();
         loop {
-            let unparsed: BTreeSet<&str> = waiting.iter().map(|pending| pending.header.name.as_str()).collect();
+            let unparsed: BTreeSet<&str> =
+                waiting.iter().map(|pending| pending.header.name.as_str()).collect();
             let is_ready = |pending: &PendingPlaybook<'_>| {
                 !pending.calls.iter().any(|name| unparsed.contains(name.as_str()))
             };
@@ -198,8 +200,9 @@ impl<'d> Loader<'d> {
             let errors_before = sink.error_count();
             let (callees, hooks) = (&self.callees, &mut self.hooks);
             let variables = super::vocabulary::playbook_schema;
-            let parsed =
-                parse::parse_with_hooks(&header, source, catalogue, callees, hooks, variables, sink);
+            let parsed = parse::parse_with_hooks(
+                &header, source, catalogue, callees, hooks, variables, sink,
+            );
             if !has_valid_header || sink.error_count() > errors_before {
                 continue;
             }
@@ -319,10 +322,17 @@ impl<'d> Loader<'d> {
                 if rung.is_retried && playbook.destroys != DestructionLevel::Nothing {
                     let message =
                         format!("{} is destructive, so its rung cannot set `retry`", playbook.name);
-                    sink.add_help(&codes::OUT_OF_RANGE, &rung_spans.playbook, message, "remove `retry`");
+                    sink.add_help(
+                        &codes::OUT_OF_RANGE,
+                        &rung_spans.playbook,
+                        message,
+                        "remove `retry`",
+                    );
                 }
-                if let Some(mode) =
-                    rung_spans.mode.as_ref().filter(|_| playbook.destroys != DestructionLevel::Nothing)
+                if let Some(mode) = rung_spans
+                    .mode
+                    .as_ref()
+                    .filter(|_| playbook.destroys != DestructionLevel::Nothing)
                 {
                     let message = format!(
                         "{} is destructive, so its rung cannot set `mode: auto`",
@@ -343,8 +353,10 @@ impl<'d> Loader<'d> {
 
 /// The shortest call cycle of each playbook that is part of one.
 fn find_call_cycles(waiting: &[PendingPlaybook<'_>]) -> BTreeMap<PlaybookName, Vec<PlaybookName>> {
-    let calls: BTreeMap<&str, &[PlaybookName]> =
-        waiting.iter().map(|pending| (pending.header.name.as_str(), pending.calls.as_slice())).collect();
+    let calls: BTreeMap<&str, &[PlaybookName]> = waiting
+        .iter()
+        .map(|pending| (pending.header.name.as_str(), pending.calls.as_slice()))
+        .collect();
     let shortest_cycle = |name: &str| {
         let mut callers: BTreeMap<&str, &str> = BTreeMap::new();
         let mut queue = VecDeque::from([name]);
@@ -361,7 +373,8 @@ fn find_call_cycles(waiting: &[PendingPlaybook<'_>]) -> BTreeMap<PlaybookName, V
         }
         None
     };
-    let found = calls.keys().filter_map(|name| Some((PlaybookName::from(*name), shortest_cycle(name)?)));
+    let found =
+        calls.keys().filter_map(|name| Some((PlaybookName::from(*name), shortest_cycle(name)?)));
     found.collect()
 }
 
@@ -438,7 +451,9 @@ fn check_diagnostic_rungs(
                 format!("{name} is already a diagnostic rung, and runs only once per incident");
             let help = "write one playbook that calls it twice";
             sink.add_help(&codes::BAD_DIAGNOSTIC, &rung_spans.playbook, message, help);
-        } else if let Some(why) = playbooks.get(name).and_then(|playbook| unsuitable_reason(playbook)) {
+        } else if let Some(why) =
+            playbooks.get(name).and_then(|playbook| unsuitable_reason(playbook))
+        {
             let message = format!("{name} cannot be a diagnostic: {why}");
             let help = "a diagnostic must only read; remove `diagnostic`, or declare `changes: nothing` for a \
                         command or request that changes nothing";

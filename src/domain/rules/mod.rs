@@ -76,7 +76,8 @@ impl Rules {
         alerts.iter().filter(move |alert| {
             let name = alert.labels.get("alertname");
             last.take_if(|(last, _)| *last != name);
-            let (_, may_match) = last.get_or_insert_with(|| (name, self.may_match_alert_name(name)));
+            let (_, may_match) =
+                last.get_or_insert_with(|| (name, self.may_match_alert_name(name)));
             *may_match
         })
     }

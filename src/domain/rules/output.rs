@@ -60,7 +60,8 @@ impl SurvivorChoice {
             if let Some(why) = candidate.get("why_not").and_then(Value::as_str) {
                 excluded.insert(name.into(), why.to_owned());
             } else {
-                log_revisions.insert(name.into(), candidate.get("log_revision").and_then(Value::as_int));
+                log_revisions
+                    .insert(name.into(), candidate.get("log_revision").and_then(Value::as_int));
             }
         }
         Some(Self {
@@ -68,7 +69,10 @@ impl SurvivorChoice {
             id: parse_id_field(output, "id")?,
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
             discarded_wal_entries: output.get("discarded").and_then(count),
-            data: SurvivingData { revision: output.get("revision")?.as_int()?, read: log_revisions },
+            data: SurvivingData {
+                revision: output.get("revision")?.as_int()?,
+                read: log_revisions,
+            },
             may_have_other_history: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
             newer_backup: output.get("newer_backup").and_then(|it| {
@@ -243,7 +247,8 @@ mod tests {
             (None, None)
         );
         assert_eq!(stored.survivor_choice(&sample_choice_output()), None);
-        let row = ActionSpec { builds_cluster: true, verifies_data: true, selects_survivor: true, ..row };
+        let row =
+            ActionSpec { builds_cluster: true, verifies_data: true, selects_survivor: true, ..row };
         let stored = ActionTraits::from(&row);
         assert_eq!(stored.built_cluster_id(&output), Some(EtcdId(0xc1)));
         assert_eq!(row.data_consistency_result(&output), Some(true));

@@ -267,7 +267,8 @@ impl<'d> RungChange<'d> {
             playbook.is_some_and(|playbook| playbook.destroys != DestructionLevel::Nothing)
         };
         let is_auto = mode == Some(Mode::Auto);
-        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && is_destructive(rung))
+        if let Some(rung) =
+            rungs.iter().find(|rung| is_auto && !rung.is_optional && is_destructive(rung))
         {
             let message = format!("an override cannot remove the approval of {}", rung.playbook);
             let help = "name a destructive playbook in the cluster's `policy`, \
@@ -290,9 +291,15 @@ impl<'d> RungChange<'d> {
                     rung.mode = mode;
                 }
             } else if names_playbook || !rung.is_optional || !is_auto {
-                let is_implicit =
-                    is_auto && !names_playbook && self.rung.is_none() && rung.mode == Some(Mode::Propose);
-                rung.mode_override = Some(ModeOverride { name: override_name.into(), is_auto, removes_approval_implicitly: is_implicit });
+                let is_implicit = is_auto
+                    && !names_playbook
+                    && self.rung.is_none()
+                    && rung.mode == Some(Mode::Propose);
+                rung.mode_override = Some(ModeOverride {
+                    name: override_name.into(),
+                    is_auto,
+                    removes_approval_implicitly: is_implicit,
+                });
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
                 rung.mode = if is_auto && is_destructive(rung) { None } else { mode };
             }
@@ -366,7 +373,12 @@ pub(super) fn apply_overrides(
         let (name, sink) = (one.response_name(), &mut sinks[one.file]);
         if !response_names.contains(&name) {
             let message = format!("there is no response `{name}` to override");
-            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, response_names));
+            sink.push(
+                &codes::UNKNOWN_OVERRIDE,
+                &one.response.span,
+                message,
+                suggest(name, response_names),
+            );
         } else if one.clusters.is_empty() {
             one.apply(rules, sink);
         }

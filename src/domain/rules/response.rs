@@ -143,19 +143,27 @@ impl Response {
     /// - Otherwise it is unknown if a Prometheus query has no value, or the host of a `host` response is not found.
     pub(crate) fn evaluate_confirm(&self, variables: &dyn Variables) -> Result<bool, EvalError> {
         let read_field = |root: &str, name: &str| variables.root(root)?.get(name).cloned();
-        let firing_count = |name: &String| read_field("signals", name)?.get("firing").and_then(Value::as_int);
+        let firing_count =
+            |name: &String| read_field("signals", name)?.get("firing").and_then(Value::as_int);
         // Probes find the subject's node ready, and they do not open this response's incidents.
         let is_alert_only_evidence = || {
             let label = self.subject.iter().find(|label| *label == "node");
-            let node =
-                read_field("subject", label.or(self.subject.iter().find(|label| *label != "cluster"))?)?;
-            let is_ready = read_field("nodes", node.as_str()?)?.get("verdict")?.as_str()? == "ready";
+            let node = read_field(
+                "subject",
+                label.or(self.subject.iter().find(|label| *label != "cluster"))?,
+            )?;
+            let is_ready =
+                read_field("nodes", node.as_str()?)?.get("verdict")?.as_str()? == "ready";
             let has_probe_trigger = read_field("cluster", "triggers").is_some_and(|triggers| {
                 triggers
                     .as_list()
                     .is_some_and(|all| all.iter().any(|it| it.as_str() == Some("probes")))
             });
-            Some(is_ready && !self.is_always_probe_triggered && !(self.follows_triggers && has_probe_trigger))
+            Some(
+                is_ready
+                    && !self.is_always_probe_triggered
+                    && !(self.follows_triggers && has_probe_trigger),
+            )
         };
         if (self.about.uses_custom_evidence()
             || (self.about == RepairComponent::Node && is_alert_only_evidence() == Some(true)))
@@ -200,7 +208,8 @@ impl Response {
 
     /// The names of the signals that an alert with these labels matches.
     pub fn matching_signals<'a>(&'a self, labels: &'a Labels) -> impl Iterator<Item = &'a str> {
-        let any_matches = |matchers: &Vec<Matchers>| matchers.iter().any(|matcher| matcher.matches(labels));
+        let any_matches =
+            |matchers: &Vec<Matchers>| matchers.iter().any(|matcher| matcher.matches(labels));
         self.signals.iter().filter(move |(_, all)| any_matches(all)).map(|(name, _)| name.as_str())
     }
 }
@@ -388,12 +397,18 @@ pub(crate) struct ModeOverride {
 impl Rung {
     /// The variables that the rung's `when` and `with` can use: those of the response, and those that its `let`
     /// defines.
-    pub(crate) fn variables<'a>(&'a self, response_variables: &'a dyn Variables) -> RungVariables<'a> {
+    pub(crate) fn variables<'a>(
+        &'a self,
+        response_variables: &'a dyn Variables,
+    ) -> RungVariables<'a> {
         RungVariables::new(&self.definitions, response_variables)
     }
 
     /// The capabilities that the playbook needs and `cluster.etcd.capabilities` lacks.
-    pub(crate) fn missing_capabilities(&self, variables: &dyn Variables) -> Vec<PlatformCapability> {
+    pub(crate) fn missing_capabilities(
+        &self,
+        variables: &dyn Variables,
+    ) -> Vec<PlatformCapability> {
         let cluster = variables.root("cluster");
         let etcd = cluster.as_ref().and_then(|cluster| cluster.get("etcd"));
         let Some(present) = etcd.and_then(|etcd| etcd.get("capabilities")?.as_list()) else {
@@ -414,7 +429,8 @@ impl Rung {
             return false;
         }
         let Some(when) = &self.when else { return true };
-        self.variables(response_variables).evaluate(|variables| when.eval_bool(variables)) == Ok(true)
+        self.variables(response_variables).evaluate(|variables| when.eval_bool(variables))
+            == Ok(true)
     }
 
     /// The name of the playbook parameter that the rung's `with` sets to exactly `${expression}`, either directly or

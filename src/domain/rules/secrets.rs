@@ -78,7 +78,8 @@ fn secret_ranges_in_file(text: &str) -> Vec<Range<usize>> {
 
 /// Whether the value at `span` may be a secret that was written directly under a `_file` key, which expects a path.
 pub fn may_be_inline_secret(text: &str, span: &Range<usize>) -> bool {
-    let line_start = text.get(..span.start).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
+    let line_start =
+        text.get(..span.start).and_then(|before| before.rfind('\n')).map_or(0, |at| at + 1);
     let Some(text) = text.get(line_start..span.end) else { return false };
     inline_secret_ranges(text).any(|value| line_start + value.start >= span.start)
 }

@@ -44,13 +44,16 @@ impl UnreadableDocuments {
 
     /// Whether an unreadable document is known to have this kind and name.
     pub fn has(&self, kind: DocumentKind, name: &str) -> bool {
-        self.0.iter().any(|(recorded_kind, recorded_name)| *recorded_kind == Some(kind) && recorded_name.as_deref() == Some(name))
+        self.0.iter().any(|(recorded_kind, recorded_name)| {
+            *recorded_kind == Some(kind) && recorded_name.as_deref() == Some(name)
+        })
     }
 
     /// Whether an unreadable document could have this kind and name.
     pub fn may_contain(&self, kind: DocumentKind, name: &str) -> bool {
         self.0.iter().any(|(recorded_kind, recorded_name)| {
-            recorded_kind.is_none_or(|it| it == kind) && recorded_name.as_ref().is_none_or(|it| it == name)
+            recorded_kind.is_none_or(|it| it == kind)
+                && recorded_name.as_ref().is_none_or(|it| it == name)
         })
     }
 }

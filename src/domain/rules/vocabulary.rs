@@ -79,7 +79,11 @@ pub fn playbook_schema(params: Type) -> Schema {
 }
 
 /// Adds these variables to a schema. `field_names` are the fields of one whose field names come from a rule file.
-pub(super) fn with_variables(mut schema: Schema, variables: &[&str], field_names: &[&str]) -> Schema {
+pub(super) fn with_variables(
+    mut schema: Schema,
+    variables: &[&str],
+    field_names: &[&str],
+) -> Schema {
     let chosen = VARIABLES.iter().filter(|variable| variables.contains(&variable.name));
     schema.bindings.extend(chosen.map(|it| (it.name.into(), it.shape.to_type(field_names))));
     schema

@@ -109,7 +109,8 @@ impl Run {
     /// Marks a step as done. If an earlier attempt may have taken effect, the step counts as `changed` even if this
     /// attempt found nothing to do. Read-only steps are exempt.
     fn mark_step_done(&mut self, step: &Path, output: &Json, changed: bool, at: Time) {
-        let earlier_attempt_may_have_acted = self.steps.get(step).is_some_and(|state| state.earlier_attempt_may_have_acted);
+        let earlier_attempt_may_have_acted =
+            self.steps.get(step).is_some_and(|state| state.earlier_attempt_may_have_acted);
         let changed = changed || (earlier_attempt_may_have_acted && !self.only_reads(step));
         self.set_step_status(step, StepStatus::Done { output: output.clone(), changed }, at);
     }
@@ -138,8 +139,11 @@ impl Run {
             else {
                 return false;
             };
-            let did_nothing = state.status == StepStatus::Disproved && !state.earlier_attempt_may_have_acted;
-            call.traits.takes_member_out_of_service && kind.target_member(&state.args) == Some(member) && !did_nothing
+            let did_nothing =
+                state.status == StepStatus::Disproved && !state.earlier_attempt_may_have_acted;
+            call.traits.takes_member_out_of_service
+                && kind.target_member(&state.args) == Some(member)
+                && !did_nothing
         };
         (!self.steps.iter().any(may_have_touched)).then(|| member.into())
     }
@@ -152,8 +156,11 @@ impl Run {
 
     fn open_approval_request(&mut self, step: &Path, request: &ApprovalRequest, at: Time) {
         self.steps.remove_mut(step); // an attempt that failed before the request is not an answer to it
-        let is_renewal =
-            self.request_open_since.is_some() && self.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step);
+        let is_renewal = self.request_open_since.is_some()
+            && self
+                .approval_request
+                .as_ref()
+                .is_some_and(|(requesting_step, _)| requesting_step == step);
         self.approval_request = Some((step.clone(), request.clone()));
         (self.approval, self.denied) = (None, None);
         if is_renewal {
@@ -194,7 +201,11 @@ impl Run {
 
     /// Closes the approval request of a step that failed while it waited for an answer.
     fn close_approval_request(&mut self, step: &Path, at: Time) {
-        if self.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == step) {
+        if self
+            .approval_request
+            .as_ref()
+            .is_some_and(|(requesting_step, _)| requesting_step == step)
+        {
             self.end_approval_wait(at);
         }
     }
@@ -227,14 +238,22 @@ impl Run {
     fn begin_step(&mut self, step: &Path, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
         let order = self.next_order;
         let mut state = self.steps.get(step).cloned().unwrap_or_else(|| StepRun::new(at, order));
-        state.earlier_attempt_may_have_acted |= state.started && matches!(state.status, StepStatus::Failed { .. });
+        state.earlier_attempt_may_have_acted |=
+            state.started && matches!(state.status, StepStatus::Failed { .. });
         self.next_order += usize::from(state.begin_attempt(attempt, order, args_and_before, at));
         self.steps.insert_mut(step.clone(), state);
     }
 
-    fn begin_entry(&mut self, entry: &EntryKey, attempt: u32, args_and_before: (&Json, &Json), at: Time) {
+    fn begin_entry(
+        &mut self,
+        entry: &EntryKey,
+        attempt: u32,
+        args_and_before: (&Json, &Json),
+        at: Time,
+    ) {
         let order = self.cleanup_entries.len();
-        let state = self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        let state =
+            self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
         state.begin_attempt(attempt, order, args_and_before, at);
     }
 
@@ -254,7 +273,8 @@ impl Run {
 
     fn set_entry_status(&mut self, entry: &EntryKey, status: StepStatus, at: Time) {
         let order = self.cleanup_entries.len();
-        let state = self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
+        let state =
+            self.cleanup_entries.entry(entry.clone()).or_insert_with(|| StepRun::new(at, order));
         state.end_attempt(status, at, /* is_rollback_check */ false);
     }
 
@@ -344,13 +364,19 @@ impl StepRun {
         // An attempt that was refused is disproved first, and then fails.
         let is_refusal = self.status == StepStatus::Disproved
             && matches!(status, StepStatus::Failed { last: true, .. });
-        if matches!(status, StepStatus::Failed { .. }) && action_never_started && !is_rollback_check && !is_refusal {
+        if matches!(status, StepStatus::Failed { .. })
+            && action_never_started
+            && !is_rollback_check
+            && !is_refusal
+        {
             self.attempts += 1;
         }
         let is_transient = matches!(&status, StepStatus::Failed { failure, last: false } if failure.may_be_transient());
         self.transient_since = is_transient.then(|| self.transient_since.unwrap_or(at));
         let previous = mem::replace(&mut self.status, status);
-        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (previous, &self.status) {
+        if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) =
+            (previous, &self.status)
+        {
             self.failure = Some(failure);
         }
         self.at = at;

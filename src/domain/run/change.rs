@@ -243,7 +243,12 @@ fn quote_some(items: impl ExactSizeIterator<Item = String>) -> String {
 }
 
 /// Adds the innermost fields that differ. `location` is the name and the pointer of `old` and `new`.
-fn collect_differences(location: (&str, &str), old: &Json, new: &Json, found: &mut Vec<FieldChange>) {
+fn collect_differences(
+    location: (&str, &str),
+    old: &Json,
+    new: &Json,
+    found: &mut Vec<FieldChange>,
+) {
     let (name, pointer) = location;
     if old == new || MAINTAINED_FIELDS.contains(&pointer) {
         return;
@@ -312,8 +317,10 @@ impl Run {
 
     /// The order of the run's last step that began to change the object with this UID.
     pub(crate) fn last_own_change(&self, uid: &str) -> Option<usize> {
-        let own_steps =
-            self.steps.values().filter(|state| state.started && state.before[CHANGE_FIELD]["uid"] == uid);
+        let own_steps = self
+            .steps
+            .values()
+            .filter(|state| state.started && state.before[CHANGE_FIELD]["uid"] == uid);
         own_steps.map(|state| state.order).max()
     }
 
@@ -323,8 +330,10 @@ impl Run {
         let reads = self.steps.values().filter_map(|state| {
             let output = state.output()?;
             // A list has only some fields of its items.
-            let whole = Some(&output["object"]).filter(is_changed_object).map(|object| (object, true));
-            let item = || Some((output["items"].as_array()?.iter().find(is_changed_object)?, false));
+            let whole =
+                Some(&output["object"]).filter(is_changed_object).map(|object| (object, true));
+            let item =
+                || Some((output["items"].as_array()?.iter().find(is_changed_object)?, false));
             Some((state.order, whole.or_else(item)?))
         });
         let (order, (object, is_whole)) = reads.max_by_key(|(order, _)| *order)?;
@@ -336,9 +345,14 @@ impl Run {
                 other.starts_with(&field.pointer) || field.pointer.starts_with(other)
             };
             let value_when_read = field.value_in(object);
-            let was_field_read = !field.pointer.is_empty() && (is_whole || value_when_read.is_some());
-            (was_field_read && value_when_read != field.old && !own.iter().filter(|it| !it.is_empty()).any(overlaps))
-                .then(|| change.describe_edit(&field.name, value_when_read.as_deref(), field.old.as_deref()))
+            let was_field_read =
+                !field.pointer.is_empty() && (is_whole || value_when_read.is_some());
+            (was_field_read
+                && value_when_read != field.old
+                && !own.iter().filter(|it| !it.is_empty()).any(overlaps))
+            .then(|| {
+                change.describe_edit(&field.name, value_when_read.as_deref(), field.old.as_deref())
+            })
         })
     }
 }

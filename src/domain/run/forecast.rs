@@ -42,15 +42,16 @@ pub fn forecast<'a>(
     routines: impl Iterator<Item = &'a PlaybookRunHistory>,
 ) -> Forecast {
     // Drills and the data size predict only the duration of a rebuild.
-    let forecast_rebuild = || forecast_from_drills(routines).or_else(|| forecast_from_data_size(run));
+    let forecast_rebuild =
+        || forecast_from_drills(routines).or_else(|| forecast_from_data_size(run));
     let is_rebuild = run.plan.destroys == DestructionLevel::Data;
-    forecast_from_past_runs(run, runs).or_else(|| is_rebuild.then(forecast_rebuild)?).unwrap_or_else(
-        || {
+    forecast_from_past_runs(run, runs)
+        .or_else(|| is_rebuild.then(forecast_rebuild)?)
+        .unwrap_or_else(|| {
             let limit = format_duration(run.plan.timeout);
             let text = format!("unknown (no earlier run on this cluster; the timeout is {limit})");
             Forecast { duration: None, text }
-        },
-    )
+        })
 }
 
 fn forecast_from_past_runs<'a>(run: &Run, runs: impl Iterator<Item = &'a Run>) -> Option<Forecast> {
@@ -77,7 +78,8 @@ fn successful_run_duration(run: &Run) -> Option<Duration> {
 fn forecast_from_drills<'a>(
     routines: impl Iterator<Item = &'a PlaybookRunHistory>,
 ) -> Option<Forecast> {
-    let drills = routines.filter_map(|history| history.succeeded_at.zip(history.measurements.recovery_ms));
+    let drills =
+        routines.filter_map(|history| history.succeeded_at.zip(history.measurements.recovery_ms));
     let (at, millis): (Time, u64) = drills.max()?;
     let took = Duration::from_millis(millis);
     let basis =
@@ -93,7 +95,8 @@ fn forecast_from_data_size(run: &Run) -> Option<Forecast> {
         .filter_map(|(path, state)| run.plan.step(path)?.kind.reported_data_size(state.output()?));
     let (bytes, members) = (sizes.max()?, u32::try_from(run.plan.members.len()).ok()?);
     let transfer_seconds = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
-    let duration = Duration::from_secs(transfer_seconds).saturating_add(OVERHEAD_PER_MEMBER * members);
+    let duration =
+        Duration::from_secs(transfer_seconds).saturating_add(OVERHEAD_PER_MEMBER * members);
     let basis = format!(
         "estimated: {} of data at {}/s, plus {} for each of {members} members",
         text::bytes(bytes),

@@ -94,7 +94,9 @@ fn check_event_preconditions(run: &Run, event: &RunEvent) -> LegalityResult {
             require(items.len() <= LOOP_ITEMS_MAX, "the loop has too many items")?;
             check_step_expansion(run, step, /* is_loop */ true)
         }
-        RunEvent::CallStarted { step, .. } => check_step_expansion(run, step, /* is_loop */ false),
+        RunEvent::CallStarted { step, .. } => {
+            check_step_expansion(run, step, /* is_loop */ false)
+        }
         RunEvent::ForeachStopped { step, item } => check_loop_stop(run, step, item),
         RunEvent::StepSkipped { step } => {
             require_not_unwinding(run)?;
@@ -152,7 +154,9 @@ impl Run {
             StepStatus::Failed { failure, last: false } => {
                 let may_have_reached_target =
                     matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Unavailable);
-                !state.started || (is_final_without_cleanup && (!may_have_reached_target || state.is_resumed_since_attempt()))
+                !state.started
+                    || (is_final_without_cleanup
+                        && (!may_have_reached_target || state.is_resumed_since_attempt()))
             }
             StepStatus::Disproved => is_final_without_cleanup,
             StepStatus::Failed { .. }
@@ -214,23 +218,30 @@ fn check_step_expansion(run: &Run, path: &Path, is_loop: bool) -> LegalityResult
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => false,
     };
-    require(is_expected_kind, if is_loop { "the step is not a loop" } else { "the step is not a call" })?;
+    require(
+        is_expected_kind,
+        if is_loop { "the step is not a loop" } else { "the step is not a call" },
+    )?;
     require_not_started(run, path)?;
     check_step_order(run, path)
 }
 
 fn check_loop_stop(run: &Run, path: &Path, item: &str) -> LegalityResult {
-    let is_this_until_check = |work: &WorkItem<'_>| {
-        matches!(work, WorkItem::Until(step, _, next) if step.path == *path && **next == *item)
-    };
-    let is_until_due = next::next_work(run, &enclosing_iterations(run, path)).iter().any(is_this_until_check);
+    let is_this_until_check = |work: &WorkItem<'_>| matches!(work, WorkItem::Until(step, _, next) if step.path == *path && **next == *item);
+    let is_until_due =
+        next::next_work(run, &enclosing_iterations(run, path)).iter().any(is_this_until_check);
     require(is_until_due, "the loop's `until` is not evaluated before that item")
 }
 
 /// The iterations of all loops around a step.
 fn enclosing_iterations(run: &Run, path: &Path) -> BTreeSet<Path> {
-    let enclosing_loops = run.foreach_items.iter().filter(|(loop_path, _)| *loop_path != path && path.belongs_to_step(loop_path));
-    enclosing_loops.flat_map(|(loop_path, items)| items.iter().map(|item| loop_path.iteration(item.clone()))).collect()
+    let enclosing_loops = run
+        .foreach_items
+        .iter()
+        .filter(|(loop_path, _)| *loop_path != path && path.belongs_to_step(loop_path));
+    enclosing_loops
+        .flat_map(|(loop_path, items)| items.iter().map(|item| loop_path.iteration(item.clone())))
+        .collect()
 }
 
 fn available_work(run: &Run) -> Vec<WorkItem<'_>> {
@@ -335,7 +346,8 @@ fn check_step_result(run: &Run, path: &Path, is_success: bool) -> LegalityResult
                 require_not_started(run, path)?;
             }
             require(!(is_success && is_action(step)), "the step was not started")?;
-            let is_loop_or_call = matches!(step.kind, StepKind::Foreach { .. } | StepKind::Call { .. });
+            let is_loop_or_call =
+                matches!(step.kind, StepKind::Foreach { .. } | StepKind::Call { .. });
             require(!(is_success && is_loop_or_call), "a loop or call has no result of its own")?;
             require(!(is_success && is_awaiting_approval(run, path)), "the step was not approved")?;
             check_step_order(run, path)
@@ -375,7 +387,8 @@ fn check_step_disproof(run: &Run, path: &Path, finding: &str) -> LegalityResult 
 
 /// Whether a step requested approval and has not received it.
 fn is_awaiting_approval(run: &Run, path: &Path) -> bool {
-    run.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path) && run.approval.is_none()
+    run.approval_request.as_ref().is_some_and(|(requesting_step, _)| requesting_step == path)
+        && run.approval.is_none()
 }
 
 /// Checks that an `undo` or `finally` entry applies and is unfinished. Returns its state, if it has any.
@@ -405,7 +418,8 @@ fn require_open_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r Ste
 /// because they can arrive at any time.
 fn require_next_entry<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, String> {
     let state = require_open_entry(run, key)?;
-    let contains_entry = |next_items: Vec<WorkItem<'_>>| next_items.iter().any(|work| work.entry() == Some(key));
+    let contains_entry =
+        |next_items: Vec<WorkItem<'_>>| next_items.iter().any(|work| work.entry() == Some(key));
     require(
         contains_entry(available_work(run)) || contains_entry(next::legacy_rollback_work(run)),
         "the step is not next",
@@ -435,12 +449,17 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
         | StepKind::RecordNote(_) => false,
     };
     require(may_ask, "the step does not request approval")?;
-    let has_requested = run.approval_request.as_ref().is_some_and(|(requester, _)| requester == path);
+    let has_requested =
+        run.approval_request.as_ref().is_some_and(|(requester, _)| requester == path);
     // Only the open request may be repeated, which renews it.
     require(has_requested == run.is_awaiting_approval(), "approval was already requested")?;
-    let awaits_retry_without_start =
-        |state: &StepRun| !state.started && matches!(state.status, StepStatus::Failed { last: false, .. });
-    require(run.steps.get(path).is_none_or(awaits_retry_without_start), "the step has already started")?;
+    let awaits_retry_without_start = |state: &StepRun| {
+        !state.started && matches!(state.status, StepStatus::Failed { last: false, .. })
+    };
+    require(
+        run.steps.get(path).is_none_or(awaits_retry_without_start),
+        "the step has already started",
+    )?;
     check_step_order(run, path)
 }
 
@@ -450,7 +469,8 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
 fn check_unwind_start(run: &Run, undo: bool) -> LegalityResult {
     require(run.unwind.is_none() || run.parked.is_some(), "the run is rolling back")?;
     require(!(undo && run.point_of_no_return.is_some()), "the point of no return is passed")?;
-    let keeps_changes = run.point_of_no_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
+    let keeps_changes =
+        run.point_of_no_return.is_some() || super::parking::is_parked_on_final_cleanup(run);
     // A parked run that built a new cluster may end without a rollback, because clients may be using that cluster.
     require(
         undo || keeps_changes || (run.parked.is_some() && run.built_cluster_id.is_some()),

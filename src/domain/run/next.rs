@@ -146,7 +146,8 @@ fn rollback_work<'r>(
 ) -> Vec<WorkItem<'r>> {
     let started = lists::started_steps(run);
     let mut unresolved = unresolved_entries(run, &started);
-    let to_check = started.iter().filter(|(state, located)| needs_effect_check(state, located, unwind.undo));
+    let to_check =
+        started.iter().filter(|(state, located)| needs_effect_check(state, located, unwind.undo));
     unresolved.extend(to_check.map(|(_, located)| WorkItem::Resolve(located.clone())));
     if !unresolved.is_empty() {
         return unresolved;
@@ -172,15 +173,17 @@ fn rollback_work<'r>(
     let order = nested.map(|step| (step, CleanupList::Finally));
     let order = order.chain(undo.map(|step| (step, CleanupList::Undo)));
     let (mut failed_undos, mut blocked_undos) = (Vec::new(), Vec::new());
-    for ((state, located), list) in order.chain(top_level.map(|step| (step, CleanupList::Finally))) {
+    for ((state, located), list) in order.chain(top_level.map(|step| (step, CleanupList::Finally)))
+    {
         let (target, progress) =
             (StepTarget::of(state, located), lists::cleanup_progress(run, state, located, list));
         if list == CleanupList::Undo && !matches!(progress, CleanupProgress::Clear) {
             let first_entry = EntryKey { step: located.path.clone(), list, index: 0 };
-            let waits_for_blocked_undos =
-                blocking_rule == UndoBlockingRule::ByFailedOrBlocked && !run.cleanup_entries.contains_key(&first_entry);
+            let waits_for_blocked_undos = blocking_rule == UndoBlockingRule::ByFailedOrBlocked
+                && !run.cleanup_entries.contains_key(&first_entry);
             if failed_undos.iter().any(|(later, _)| target.undo_depends_on(*later))
-                || (waits_for_blocked_undos && blocked_undos.iter().any(|later| target.undo_depends_on(*later)))
+                || (waits_for_blocked_undos
+                    && blocked_undos.iter().any(|later| target.undo_depends_on(*later)))
             {
                 // A later change that depends on this one is still in place, so keep this one too.
                 blocked_undos.push(target);
@@ -202,7 +205,8 @@ fn rollback_work<'r>(
         let causes: Vec<String> = failed_undos.into_iter().map(|(_, why)| why).collect();
         return vec![WorkItem::Park(explain_parking(run, &causes))];
     }
-    let broken = run.cleanup_entries.values().any(|state| state.status.is_doubted_or_permanently_failed());
+    let broken =
+        run.cleanup_entries.values().any(|state| state.status.is_doubted_or_permanently_failed());
     let outcome = if broken { Outcome::Failed } else { unwind.outcome };
     vec![WorkItem::Finish(outcome, Some(unwind.failure.clone()))]
 }
@@ -241,7 +245,9 @@ impl<'r> StepTarget<'r> {
 fn needs_effect_check(state: &StepRun, located: &LocatedStep<'_>, undo: bool) -> bool {
     let may_have_acted = match &state.status {
         StepStatus::Started => true,
-        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => undo && !state.checked_in_rollback,
+        StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
+            undo && !state.checked_in_rollback
+        }
         StepStatus::Done { .. } | StepStatus::Skipped | StepStatus::Disproved => false,
     };
     may_have_acted && matches!(located.step.kind, StepKind::Action(_))

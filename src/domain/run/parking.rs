@@ -60,7 +60,10 @@ pub fn pending_cleanup_lines_except(
 /// Whether a run is parked only because a top-level `finally` entry failed or has an unknown result. All its steps are
 /// done and verified.
 pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
-    let mut broken = run.cleanup_entries.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
+    let mut broken = run
+        .cleanup_entries
+        .iter()
+        .filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
     run.parked.is_some()
         && run.unwind.is_none()
         && broken.any(|(key, _)| key.list == CleanupList::Finally && key.step.scope().is_root())
@@ -69,15 +72,17 @@ pub fn is_parked_on_final_cleanup(run: &Run) -> bool {
 /// The `undo` and `finally` entries that apply and are neither done nor skipped.
 pub fn pending_cleanup_entries(run: &Run) -> Vec<(EntryKey, &CleanupEntry)> {
     let mut out = Vec::new();
-    let keeps_changes = run.point_of_no_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
+    let keeps_changes =
+        run.point_of_no_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
     for (state, located) in lists::started_steps(run).into_iter().rev() {
         for list in [CleanupList::Finally, CleanupList::Undo] {
             if !lists::needs_cleanup(state, list) || (list == CleanupList::Undo && keeps_changes) {
                 continue;
             }
             let entries = lists::cleanup_entries(&located, list).iter().enumerate();
-            let entries = entries
-                .map(|(index, entry)| (EntryKey { step: located.path.clone(), list, index }, entry));
+            let entries = entries.map(|(index, entry)| {
+                (EntryKey { step: located.path.clone(), list, index }, entry)
+            });
             out.extend(entries.filter(|(key, _)| {
                 let status = run.cleanup_entries.get(key).map(|state| &state.status);
                 !matches!(status, Some(StepStatus::Done { .. } | StepStatus::Skipped))

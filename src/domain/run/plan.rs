@@ -175,7 +175,9 @@ impl Plan {
     /// Whether the members' addresses, data directories and backup locations in `inventory` are still those that the
     /// run was planned with.
     pub fn matches_inventory(&self, inventory: &Cluster) -> bool {
-        self.locations_digest.as_ref().is_none_or(|places| *places == self.data_locations_digest(inventory))
+        self.locations_digest
+            .as_ref()
+            .is_none_or(|places| *places == self.data_locations_digest(inventory))
     }
 
     /// Computes [`Self::places`] for this inventory entry. It hashes only plain strings, so that other versions of
@@ -184,7 +186,8 @@ impl Plan {
         let mut digest = Sha256::new();
         let mut add = |text: &str| digest.update([text, "\0"].concat());
         add(&inventory.etcd.backups.dir.to_string_lossy());
-        let member_by_name = |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
+        let member_by_name =
+            |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
         // Discovered members change without a change of the configuration, and a run keeps nothing on them.
         let listed = self.members.iter().filter(|_| inventory.etcd.discovery.is_none());
         for member in listed.filter_map(member_by_name) {

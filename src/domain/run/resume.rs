@@ -27,11 +27,16 @@ use crate::rules::playbook::model::{OnError, StepKind, nested_steps};
 
 /// The paths to retry when this parked run is resumed.
 pub fn paths_to_retry(run: &Run) -> Vec<Path> {
-    let broken = run.cleanup_entries.iter().filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
+    let broken = run
+        .cleanup_entries
+        .iter()
+        .filter(|(_, state)| state.status.is_doubted_or_permanently_failed());
     if run.unwind.is_some() {
         // During a rollback, retry only broken entries and doubted steps.
-        let doubted =
-            run.steps.iter().filter(|(_, state)| matches!(state.status, StepStatus::Doubted { .. }));
+        let doubted = run
+            .steps
+            .iter()
+            .filter(|(_, state)| matches!(state.status, StepStatus::Doubted { .. }));
         let doubted = doubted.map(|(path, _)| path.clone());
         return sorted_unique(broken.map(|(key, _)| key.step.clone()).chain(doubted).collect());
     }
@@ -71,7 +76,10 @@ fn point_of_no_return_order(run: &Run) -> Option<usize> {
 /// False for a step with a cleanup entry that failed or has an unknown result, because only that entry runs again.
 pub(super) fn precedes_point_of_no_return(run: &Run, path: &Path) -> bool {
     let Some(no_return_order) = point_of_no_return_order(run) else { return false };
-    let has_broken_entry = run.cleanup_entries.iter().any(|(key, state)| key.step == *path && state.status.is_doubted_or_permanently_failed());
+    let has_broken_entry = run
+        .cleanup_entries
+        .iter()
+        .any(|(key, state)| key.step == *path && state.status.is_doubted_or_permanently_failed());
     let first = step_states_under(run, path).map(|(_, state)| state.order).min();
     !has_broken_entry && first.is_some_and(|first| first < no_return_order)
 }
@@ -130,22 +138,30 @@ fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> V
         .filter(|(tolerating_scope, _)| tolerating_scope != scope && tolerating_scope.is_in(scope))
         .collect();
     tolerated.sort();
-    let is_outside_tolerated = |path: &Path| !tolerated.iter().any(|(tolerating_scope, _)| path.belongs_to_step(tolerating_scope));
+    let is_outside_tolerated = |path: &Path| {
+        !tolerated.iter().any(|(tolerating_scope, _)| path.belongs_to_step(tolerating_scope))
+    };
     let has_changed =
         |(path, state): (&Path, &StepRun)| !(changed_nothing(state) || run.only_reads(path));
     let mut paths = Vec::new();
     for (tolerating_scope, failed_step) in &tolerated {
-        let Some(first_order) = step_states_under(run, tolerating_scope).map(|(_, state)| state.order).min() else {
+        let Some(first_order) =
+            step_states_under(run, tolerating_scope).map(|(_, state)| state.order).min()
+        else {
             continue;
         };
-        if point_of_no_return_order(run).is_some_and(|no_return_order| first_order <= no_return_order)
+        if point_of_no_return_order(run)
+            .is_some_and(|no_return_order| first_order <= no_return_order)
             || is_finalized_between(run, tolerating_scope, scope)
         {
             continue;
         }
-        let loop_or_step = tolerating_scope.loop_of_iteration().unwrap_or_else(|| tolerating_scope.clone());
+        let loop_or_step =
+            tolerating_scope.loop_of_iteration().unwrap_or_else(|| tolerating_scope.clone());
         let later_steps: Vec<_> = step_states_under(run, scope)
-            .filter(|(path, state)| state.order > first_order && !path.belongs_to_step(&loop_or_step))
+            .filter(|(path, state)| {
+                state.order > first_order && !path.belongs_to_step(&loop_or_step)
+            })
             .filter(|(path, _)| Some(*path) != cause && is_outside_tolerated(path))
             .collect();
         // Do not retry a failed item of a loop with `until` once a later item has run without failing, because that
@@ -164,7 +180,9 @@ fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> V
                 && !has_requested_approval(run, path)
         });
         let stale = stale.map(|(path, _)| outermost_loop_or_call(path, scope, &loop_or_step));
-        paths.extend(stale.filter(|loop_or_step| !step_states_under(run, loop_or_step).any(has_changed)));
+        paths.extend(
+            stale.filter(|loop_or_step| !step_states_under(run, loop_or_step).any(has_changed)),
+        );
     }
     paths
 }
@@ -239,7 +257,8 @@ fn retry_paths_for_failure(run: &Run, tolerating_scope: &Path, failed_step: &Pat
         let scope = key.step.scope();
         key.list == CleanupList::Finally && scope.is_in(&ended_scope) && failed_step.is_in(&scope)
     };
-    let finalizers: Vec<_> = run.cleanup_entries.iter().filter(|(key, _)| is_ended_finalizer(key)).collect();
+    let finalizers: Vec<_> =
+        run.cleanup_entries.iter().filter(|(key, _)| is_ended_finalizer(key)).collect();
     if !finalizers.iter().any(|(_, state)| state.status == StepStatus::Skipped) {
         return vec![ended_scope];
     }
@@ -263,12 +282,17 @@ fn outermost_loop_or_call(path: &Path, scope: &Path, excluded: &Path) -> Path {
 
 /// Resets the run's state so that a journaled retry path runs again.
 pub(super) fn reset_for_retry(run: &mut Run, path: &Path) {
-    let is_broken_entry = |key: &EntryKey, state: &StepRun| key.step == *path && state.status.is_doubted_or_permanently_failed();
-    let has_broken_entry = run.cleanup_entries.iter().any(|(key, state)| is_broken_entry(key, state));
+    let is_broken_entry = |key: &EntryKey, state: &StepRun| {
+        key.step == *path && state.status.is_doubted_or_permanently_failed()
+    };
+    let has_broken_entry =
+        run.cleanup_entries.iter().any(|(key, state)| is_broken_entry(key, state));
     if has_broken_entry || run.unwind.is_some() {
         run.cleanup_entries.retain(|key, state| !is_broken_entry(key, state));
-        let doubted =
-            run.steps.get_mut(path).filter(|state| matches!(state.status, StepStatus::Doubted { .. }));
+        let doubted = run
+            .steps
+            .get_mut(path)
+            .filter(|state| matches!(state.status, StepStatus::Doubted { .. }));
         if let Some(state) = doubted.filter(|_| !has_broken_entry) {
             state.status = StepStatus::Started;
         }

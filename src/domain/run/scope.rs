@@ -100,9 +100,9 @@ impl RunScope {
     /// A lock of this scope that keeps a run with the scope `other` from starting.
     pub fn conflicting_lock(&self, other: &Self) -> Option<&Lock> {
         let either_locks_cluster = self.is_exclusive() || other.is_exclusive();
-        self.locks
-            .iter()
-            .find(|lock| (either_locks_cluster && !other.locks.is_empty()) || other.locks.contains(lock))
+        self.locks.iter().find(|lock| {
+            (either_locks_cluster && !other.locks.is_empty()) || other.locks.contains(lock)
+        })
     }
 }
 

@@ -360,7 +360,8 @@ impl Run {
     /// Whether the run has started an action for which `is_wanted` returns true, given the action's name and what it
     /// changes. A step is ignored if its only attempt was shown to have had no effect.
     pub fn has_called(&self, is_wanted: impl Fn(&str, ChangeScope) -> bool) -> bool {
-        let had_no_effect = |state: &StepRun| state.status == StepStatus::Disproved && state.attempts == 1;
+        let had_no_effect =
+            |state: &StepRun| state.status == StepStatus::Disproved && state.attempts == 1;
         let started = self.steps.iter().filter(|(_, state)| state.started && !had_no_effect(state));
         let mut kinds = started.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
         kinds.any(|kind| matches!(kind, StepKind::Action(call) if is_wanted(call.action.as_str(), call.traits.changes)))
@@ -380,8 +381,9 @@ impl Run {
             | StepStatus::Disproved => false,
         };
         let started = self.steps.iter().filter(|(_, state)| state.started);
-        let mut paths =
-            started.filter(|(_, state)| state.attempts > 1 || !did_nothing(state)).map(|(path, _)| path);
+        let mut paths = started
+            .filter(|(_, state)| state.attempts > 1 || !did_nothing(state))
+            .map(|(path, _)| path);
         paths.find(|path| {
             let kind = self.plan.step(path).map(|step| &step.kind);
             matches!(kind, Some(StepKind::Action(call)) if is_wanted(&call.action))
@@ -465,19 +467,22 @@ impl Run {
     /// return, which harms neither a running member nor its data.
     pub fn repeats_on_resume(&self, path: &Path) -> bool {
         let step = self.plan.step(path).map(|step| &step.kind);
-        let starts_member = matches!(step, Some(StepKind::Action(call)) if call.traits.returns_member_to_service);
+        let starts_member =
+            matches!(step, Some(StepKind::Action(call)) if call.traits.returns_member_to_service);
         starts_member && self.point_of_no_return.is_some() && self.unwind.is_none()
     }
 
     /// The run's working time up to `now`, excluding waits for an operator.
     pub fn working_time(&self, now: Time) -> Duration {
-        let waiting = self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since));
+        let waiting =
+            self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since));
         now.since(self.started_at).saturating_sub(self.exempt_from_timeout).saturating_sub(waiting)
     }
 
     /// The time up to `now` for which the run's approval requests were open.
     pub fn approval_time(&self, now: Time) -> Duration {
-        self.approval_waited + self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since))
+        self.approval_waited
+            + self.request_open_since.map_or(Duration::ZERO, |open_since| now.since(open_since))
     }
 
     /// When the run requested approval, oldest first.

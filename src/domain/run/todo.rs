@@ -68,9 +68,10 @@ impl WorkItem<'_> {
     /// The step that this work begins, retries, expands or awaits approval for.
     pub fn step_to_begin(&self) -> Option<&Path> {
         match self {
-            Self::Begin(located) | Self::Retry(located, _) | Self::Expand(located) | Self::Await(located, _) => {
-                Some(&located.path)
-            }
+            Self::Begin(located)
+            | Self::Retry(located, _)
+            | Self::Expand(located)
+            | Self::Await(located, _) => Some(&located.path),
             Self::Resolve(_)
             | Self::Until(..)
             | Self::Entry(..)

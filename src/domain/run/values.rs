@@ -26,7 +26,9 @@ pub fn variables_in_scope(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
 /// Like [`variables_in_scope`], but omits the steps that the expressions in `source` cannot read. A long run has
 /// hundreds of steps.
 pub fn variables_for_source(run: &Run, scope: &Path, source: &str) -> BTreeMap<String, Value> {
-    let Some(referenced) = referenced_step_names(source) else { return variables_in_scope(run, scope) };
+    let Some(referenced) = referenced_step_names(source) else {
+        return variables_in_scope(run, scope);
+    };
     collect_variables(run, scope, &|step| {
         referenced.contains(&step.name.as_str())
             || step.register.as_ref().is_some_and(|register| source.contains(register))
@@ -94,7 +96,12 @@ struct VariableCollector<'r> {
 
 impl<'r> VariableCollector<'r> {
     fn new(params: &'r BTreeMap<String, Value>) -> Self {
-        Self { params, steps: BTreeMap::new(), variables: BTreeMap::new(), is_alert_shadowed: false }
+        Self {
+            params,
+            steps: BTreeMap::new(),
+            variables: BTreeMap::new(),
+            is_alert_shadowed: false,
+        }
     }
 
     fn add_scope_variables(
@@ -222,7 +229,8 @@ fn scope_completion(run: &Run, steps: &[Step], scope: &Path) -> CompletionStatus
 
 fn step_completion(run: &Run, step: &Step, path: &Path) -> CompletionStatus {
     let continues_on_error = step.on_error == OnError::Continue;
-    let status_on_failure = if continues_on_error { CompletionStatus::Finished } else { CompletionStatus::Failed };
+    let status_on_failure =
+        if continues_on_error { CompletionStatus::Finished } else { CompletionStatus::Failed };
     match run.steps.get(path).map(|state| &state.status) {
         Some(StepStatus::Done { .. } | StepStatus::Skipped) => return CompletionStatus::Finished,
         Some(StepStatus::Failed { last: true, .. }) => return status_on_failure,

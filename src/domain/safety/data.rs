@@ -140,7 +140,8 @@ fn check_data_really_gone(
 /// Requires that the run has tried to read a member's data. A failed read is enough, because the approval request
 /// reports it. Data that appeared after the reads would be moved aside without anyone knowing of it.
 fn check_data_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
-    let choice_order = facts.history.survivor_choice_step().map_or(usize::MAX, |choice| choice.step_run.order);
+    let choice_order =
+        facts.history.survivor_choice_step().map_or(usize::MAX, |choice| choice.step_run.order);
     let was_read = facts.history.of_member(member).any(|attempt| match attempt.role {
         Some(Role::Snapshot | Role::ReadWal) => true,
         Some(Role::ReadService) => {
@@ -217,7 +218,8 @@ pub(super) fn check_data_not_replaced(facts: &SafetyCheckInput<'_>) -> SafetyChe
     }
     let Some(ids_in_data) = facts.service(member)?.0["lists"].as_array() else { return Ok(()) };
     let others = etcd.members.iter().filter(|(name, state)| state.voter && name.as_str() != member);
-    let other_voter_ids: Vec<_> = others.filter_map(|(_, state)| Some(state.id?.to_string())).collect();
+    let other_voter_ids: Vec<_> =
+        others.filter_map(|(_, state)| Some(state.id?.to_string())).collect();
     if other_voter_ids.is_empty()
         || !facts.member_state(member)?.voter
         || ids_in_data.iter().any(|id| other_voter_ids.iter().any(|voter_id| id == voter_id))
@@ -239,7 +241,10 @@ pub(super) fn check_members_agree(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
         !traits.returns_member_to_service && traits.changes != ChangeScope::Membership
     });
     let mut comparisons = since_last_change.filter(|attempt| attempt.role == Some(Role::Compare));
-    let comparison = match (comparisons.find_map(|attempt| attempt.step_run.output()), facts.run.built_cluster_id) {
+    let comparison = match (
+        comparisons.find_map(|attempt| attempt.step_run.output()),
+        facts.run.built_cluster_id,
+    ) {
         (Some(output), _) => output,
         (None, Some(cluster_id)) => {
             facts.try_read(SafetyRead::Comparison(cluster_id))?.as_ref().map_err(|failure| {

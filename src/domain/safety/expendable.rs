@@ -65,7 +65,8 @@ impl<'a> StoredData<'a> {
 
     fn is_expendable(&self, etcd: &Judgement, member: &str) -> Truth {
         let is_given_up = all([self.was_given_up(etcd), self.lists_another_known_member(etcd)]);
-        let is_stale_copy = all([self.is_of_this_cluster(etcd), self.non_voters_lack_quorum(etcd, member)]);
+        let is_stale_copy =
+            all([self.is_of_this_cluster(etcd), self.non_voters_lack_quorum(etcd, member)]);
         any([is_given_up, is_stale_copy])
     }
 

@@ -53,7 +53,8 @@ fn check_service_fenced(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChe
     let was_fenced = facts.history.has_done(Role::MoveOut, member);
     // A host's report that the member is not running is trusted only if that host has seen the process while the member
     // was serving (`is_process_trusted`). Otherwise the member's peer port must be closed too.
-    let peer_port_shows_life = service.has_flag("answers") && !facts.member_state(member)?.is_process_trusted;
+    let peer_port_shows_life =
+        service.has_flag("answers") && !facts.member_state(member)?.is_process_trusted;
     let problem = if service.has_flag("running") {
         "is running"
     } else if peer_port_shows_life || facts.client_port_responds(member)? {
@@ -134,9 +135,15 @@ fn has_host_answered(facts: &SafetyCheckInput<'_>, member: &str) -> bool {
     });
     let includes_member = |names: &Vec<serde_json::Value>| names.iter().any(|name| name == member);
     facts.history.of_member(member).next().is_some()
-        || run.approval_request.as_ref().is_some_and(|(_, request)| request.reachable.contains(member))
+        || run
+            .approval_request
+            .as_ref()
+            .is_some_and(|(_, request)| request.reachable.contains(member))
         || approvals.any(|(_, step_run)| {
-            step_run.output().and_then(|out| out["reachable"].as_array()).is_some_and(includes_member)
+            step_run
+                .output()
+                .and_then(|out| out["reachable"].as_array())
+                .is_some_and(includes_member)
         })
 }
 
@@ -171,7 +178,11 @@ pub(super) fn check_quorum_still_lost(facts: &SafetyCheckInput<'_>) -> SafetyChe
             return refuse(format!(
                 "The voter {voter} is alive or may come back, and has newer data than any backup. Rebuild from it with \
                  {}. If it is lost, run {}",
-                if facts.has_host_access() { "etcd-rebuild-hosts" } else { "etcd-rebuild-statefulset" },
+                if facts.has_host_access() {
+                    "etcd-rebuild-hosts"
+                } else {
+                    "etcd-rebuild-statefulset"
+                },
                 facts.attest_command(voter)
             ));
         }

@@ -61,7 +61,8 @@ impl<'r> ActionHistory<'r> {
     pub(crate) const WAL_FIELD: &'static str = "wal";
 
     pub(crate) fn of(run: &'r Run, catalogue: &Catalogue) -> Self {
-        let attempts = run.steps.iter().filter(|(_, step_run)| step_run.status != StepStatus::Skipped);
+        let attempts =
+            run.steps.iter().filter(|(_, step_run)| step_run.status != StepStatus::Skipped);
         let attempts = attempts.filter_map(|(path, step_run)| {
             let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
             let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
@@ -89,8 +90,9 @@ impl<'r> ActionHistory<'r> {
         role: Role,
         member: &str,
     ) -> impl DoubleEndedIterator<Item = AttemptedAction<'r>> {
-        self.of_member(member)
-            .filter(move |attempt| attempt.role == Some(role) && attempt.step_run.output().is_some())
+        self.of_member(member).filter(move |attempt| {
+            attempt.role == Some(role) && attempt.step_run.output().is_some()
+        })
     }
 
     /// The output of the last step that completed an action for a member.
@@ -115,10 +117,12 @@ impl<'r> ActionHistory<'r> {
     /// What went wrong with the run's last start of a member: etcd's error if a later reading has it, or else the
     /// failure of the start. Empty if nothing did, and `None` if the run has not tried to start the member.
     pub(crate) fn start_error(&self, member: &str) -> Option<&'r str> {
-        let start =
-            self.of_member(member).rfind(|attempt| attempt.role == Some(Role::Start) && attempt.step_run.started)?;
-        let read =
-            self.completed(Role::ReadService, member).rfind(|attempt| attempt.step_run.order > start.step_run.order);
+        let start = self
+            .of_member(member)
+            .rfind(|attempt| attempt.role == Some(Role::Start) && attempt.step_run.started)?;
+        let read = self
+            .completed(Role::ReadService, member)
+            .rfind(|attempt| attempt.step_run.order > start.step_run.order);
         let error = read.and_then(|attempt| attempt.step_run.output()?["exit_error"].as_str());
         let failure = start.step_run.failure.as_ref().filter(|_| start.step_run.output().is_none());
         Some(error.or(failure.map(|failure| failure.message.as_str())).unwrap_or_default())
@@ -127,14 +131,17 @@ impl<'r> ActionHistory<'r> {
     /// Whether the run has begun an action with this role on a host.
     pub(super) fn has_attempted_on_host(&self, role: Role, host: &str) -> bool {
         self.all().any(|attempt| {
-            attempt.role == Some(role) && attempt.may_have_acted() && attempt.step_run.args["host"] == host
+            attempt.role == Some(role)
+                && attempt.may_have_acted()
+                && attempt.step_run.args["host"] == host
         })
     }
 
     /// Whether the run has tried to switch a member's host off, even if its controller did not answer.
     pub(super) fn has_tried_power_off(&self, member: &str, host: &str) -> bool {
         let targets_host = |attempt: AttemptedAction<'_>| {
-            attempt.step_run.args["host"] == host || (!attempt.step_run.started && attempt.item() == Some(member))
+            attempt.step_run.args["host"] == host
+                || (!attempt.step_run.started && attempt.item() == Some(member))
         };
         self.all().any(|attempt| attempt.role == Some(Role::PowerOff) && targets_host(attempt))
     }
@@ -149,27 +156,34 @@ impl<'r> ActionHistory<'r> {
                     && on.step_run.args["host"] == off.step_run.args["host"]
             })
         };
-        self.all()
-            .any(|attempt| attempt.role == Some(Role::PowerOff) && attempt.may_have_acted() && !is_undone(attempt))
+        self.all().any(|attempt| {
+            attempt.role == Some(Role::PowerOff) && attempt.may_have_acted() && !is_undone(attempt)
+        })
     }
 
     /// Whether the run has masked a member, and has not tried to unmask it since.
     pub(super) fn has_masked(&self, member: &str) -> bool {
         let mut attempts = self.of_member(member).filter(|attempt| attempt.may_have_acted());
-        let last = attempts.rfind(|attempt| matches!(attempt.role, Some(Role::Mask | Role::Unmask)));
-        last.is_some_and(|attempt| attempt.role == Some(Role::Mask) && attempt.step_run.output().is_some())
+        let last =
+            attempts.rfind(|attempt| matches!(attempt.role, Some(Role::Mask | Role::Unmask)));
+        last.is_some_and(|attempt| {
+            attempt.role == Some(Role::Mask) && attempt.step_run.output().is_some()
+        })
     }
 
     /// The members whose data the run has moved aside.
     pub(crate) fn members_with_moved_data(&self) -> impl Iterator<Item = &'r str> {
-        let moved =
-            self.all().filter(|attempt| attempt.step_run.output().is_some_and(|out| out["had_data"] == true));
+        let moved = self
+            .all()
+            .filter(|attempt| attempt.step_run.output().is_some_and(|out| out["had_data"] == true));
         moved.filter_map(AttemptedAction::member)
     }
 
     /// The step that chose the survivor.
     pub(super) fn survivor_choice_step(&self) -> Option<AttemptedAction<'r>> {
-        self.all().find(|attempt| attempt.call.traits.selects_survivor && attempt.step_run.output().is_some())
+        self.all().find(|attempt| {
+            attempt.call.traits.selects_survivor && attempt.step_run.output().is_some()
+        })
     }
 
     /// Whether a step ran before the survivor was chosen.
@@ -214,16 +228,21 @@ impl<'r> ActionHistory<'r> {
     /// Whether the restored member may have started.
     pub(super) fn may_have_started_restored(&self) -> bool {
         self.restored_data_swap_step().is_some_and(|swap| {
-            let mut later = self.all().filter(|attempt| attempt.step_run.order > swap.step_run.order);
+            let mut later =
+                self.all().filter(|attempt| attempt.step_run.order > swap.step_run.order);
             later.any(|attempt| {
-                attempt.may_have_acted() && attempt.call.traits.returns_member_to_service && attempt.member() == swap.member()
+                attempt.may_have_acted()
+                    && attempt.call.traits.returns_member_to_service
+                    && attempt.member() == swap.member()
             })
         })
     }
 
     /// Whether the run rebuilds the cluster while keeping its ID.
     pub(super) fn is_forced_new_cluster(&self) -> bool {
-        self.all().any(|attempt| attempt.call.traits.builds_cluster && attempt.step_run.args["by"] == "force")
+        self.all().any(|attempt| {
+            attempt.call.traits.builds_cluster && attempt.step_run.args["by"] == "force"
+        })
     }
 
     /// The step that last captured a member's data: its last snapshot, or, if that was taken from a scratch copy, the
@@ -239,8 +258,15 @@ impl<'r> ActionHistory<'r> {
     /// the first position that it read.
     pub(crate) fn wal_position(&self, member: &str) -> Option<&'r Json> {
         let mut wal_reads = self.completed(Role::ReadWal, member);
-        let Some(copy) = self.last_data_copy(member) else { return wal_reads.next()?.step_run.output() };
-        let earlier = || wal_reads.rfind(|attempt| attempt.step_run.order < copy.step_run.order)?.step_run.output();
+        let Some(copy) = self.last_data_copy(member) else {
+            return wal_reads.next()?.step_run.output();
+        };
+        let earlier = || {
+            wal_reads
+                .rfind(|attempt| attempt.step_run.order < copy.step_run.order)?
+                .step_run
+                .output()
+        };
         copy.step_run.before.get(Self::WAL_FIELD).or_else(earlier)
     }
 }

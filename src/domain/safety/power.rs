@@ -95,9 +95,13 @@ pub(super) fn check_host_expendable(facts: &SafetyCheckInput<'_>) -> SafetyCheck
     facts.require_known_nodes()?;
     let node = facts.machines.node_of(host).map(|(_, state)| &state.node);
     let protection = facts.read(SafetyRead::Protection(host.to_owned()))?;
-    let quorate_boot_id = protection["own_boot_id"].as_str().and_then(|id| Uuid::parse_str(id).ok());
-    let runs_quorate = quorate_boot_id.is_some() && node.is_some_and(|node| node.boot_id == quorate_boot_id);
-    if let Some(why) = protection["reason"].as_str().or(runs_quorate.then_some("quorate runs on it")) {
+    let quorate_boot_id =
+        protection["own_boot_id"].as_str().and_then(|id| Uuid::parse_str(id).ok());
+    let runs_quorate =
+        quorate_boot_id.is_some() && node.is_some_and(|node| node.boot_id == quorate_boot_id);
+    if let Some(why) =
+        protection["reason"].as_str().or(runs_quorate.then_some("quorate runs on it"))
+    {
         return refuse(format!("{host} is never switched off or rebooted, because {why}"));
     }
     let is_control_plane = node.is_some_and(|node| node.control_plane);
@@ -114,13 +118,19 @@ fn check_quorum_without_host<'a>(facts: &SafetyCheckInput<'a>, host: &'a str) ->
     let etcd = facts.etcd_judgement()?;
     let host_voters = facts.machines.voters_at(facts.machines.place_of(host), etcd);
     let voters = etcd.members.iter().filter(|(_, state)| state.voter);
-    let (on_host, others): (Vec<_>, Vec<_>) = voters.partition(|(it, _)| host_voters.names.contains(it));
-    let names = if host_voters.is_assumed { "a possible voter".into() } else { text::list(&host_voters.names) };
+    let (on_host, others): (Vec<_>, Vec<_>) =
+        voters.partition(|(it, _)| host_voters.names.contains(it));
+    let names = if host_voters.is_assumed {
+        "a possible voter".into()
+    } else {
+        text::list(&host_voters.names)
+    };
     if on_host.iter().all(|(_, state)| state.permanence.is_some() && state.alive != Some(true)) {
         return Ok(());
     }
     if etcd.has_quorum() {
-        let remaining = others.iter().filter(|(_, it)| it.follows == Some(true) && !it.quiesced).count();
+        let remaining =
+            others.iter().filter(|(_, it)| it.follows == Some(true) && !it.quiesced).count();
         if remaining > etcd.voters.len() / 2 {
             return Ok(());
         }
@@ -229,7 +239,10 @@ pub(super) fn check_may_power_on(facts: &SafetyCheckInput<'_>) -> SafetyCheckRes
         )));
     }
     let run_tried_power_off = facts.history.has_attempted_on_host(Role::PowerOff, host);
-    if !run_tried_power_off && facts.run.incident.is_some() && facts.machines.is_under_maintenance(host) {
+    if !run_tried_power_off
+        && facts.run.incident.is_some()
+        && facts.machines.is_under_maintenance(host)
+    {
         return refuse(format!(
             "{host} stays off, because its node is cordoned or under maintenance. Switch it on when that work is done"
         ));

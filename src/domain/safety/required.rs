@@ -45,7 +45,8 @@ pub(crate) fn checks_before_action(
     };
     let StepKind::Action(action) = &located.step.kind else { return (Vec::new(), subject) };
     let has_host_access = cluster.etcd.has_host_access();
-    let step = PendingAction { run, history, step: located.step, action, call, role, has_host_access };
+    let step =
+        PendingAction { run, history, step: located.step, action, call, role, has_host_access };
     let mut checks = step.action_checks();
     if step.activates_restored_member() {
         checks.extend(step.activation_checks());
@@ -57,7 +58,10 @@ pub(crate) fn checks_before_action(
         subject.database =
             history.survivor_choice_field("bytes").and_then(serde_json::Value::as_i64);
     }
-    if run.steps.get(&located.path).is_some_and(|step_run| step_run.started && step_run.status != StepStatus::Disproved)
+    if run
+        .steps
+        .get(&located.path)
+        .is_some_and(|step_run| step_run.started && step_run.status != StepStatus::Disproved)
     {
         checks.retain(|check| CHECKS_ON_RETRY.contains(check));
     }
@@ -106,7 +110,8 @@ impl PendingAction<'_> {
     /// Whether the step starts or unmasks the restored member, or is a point of no return while the restored data is in
     /// place. False once that member may have started.
     fn activates_restored_member(&self) -> bool {
-        let starts = self.action.traits.returns_member_to_service || self.role == Some(Role::Unmask);
+        let starts =
+            self.action.traits.returns_member_to_service || self.role == Some(Role::Unmask);
         self.history.restored_member().is_some_and(|restored| {
             !self.history.may_have_started_restored()
                 && (self.step.irreversible || (starts && restored == self.member()))
@@ -116,8 +121,10 @@ impl PendingAction<'_> {
     /// Whether the step starts the survivor after the run has moved its data aside, and has moved nothing in since.
     fn starts_emptied_survivor(&self) -> bool {
         let member = self.member();
-        let mut moves = self.history.of_member(member).filter(|attempt| attempt.step_run.output().is_some());
-        let last = moves.rfind(|attempt| matches!(attempt.role, Some(Role::MoveOut | Role::MoveIn)));
+        let mut moves =
+            self.history.of_member(member).filter(|attempt| attempt.step_run.output().is_some());
+        let last =
+            moves.rfind(|attempt| matches!(attempt.role, Some(Role::MoveOut | Role::MoveIn)));
         self.action.traits.returns_member_to_service
             && self.is_rebuilding()
             && self.history.survivor() == Some(member)
@@ -158,7 +165,8 @@ impl PendingAction<'_> {
             }
             Role::MoveOut if self.is_rebuilding() => vec![Check::DataAccountedFor],
             Role::MoveOut => {
-                let is_permanent = self.run.point_of_no_return.is_some() || self.step.undo.is_empty();
+                let is_permanent =
+                    self.run.point_of_no_return.is_some() || self.step.undo.is_empty();
                 applicable_checks([(Check::NotAVoter, is_permanent)])
             }
             Role::AddLearner => applicable_checks([
@@ -216,7 +224,8 @@ impl PendingAction<'_> {
     fn takedown_checks(&self, stops: bool) -> Vec<Check> {
         // Check the service only before the run first masks or stops the member. Afterwards, the run's own mask would
         // make it seem unable to start.
-        let is_first_takedown = self.has_host_access && !self.run.quiesced.contains_key(self.member());
+        let is_first_takedown =
+            self.has_host_access && !self.run.quiesced.contains_key(self.member());
         if self.is_rebuilding() {
             let is_survivor = self.history.survivor().map(|survivor| survivor == self.member());
             let may_stop_last_survivor =

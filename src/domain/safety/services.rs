@@ -69,15 +69,16 @@ fn copy_obstacle(service: ServiceReading<'_>) -> Option<String> {
 fn survivor_obstacle(facts: &SafetyCheckInput<'_>, current: ServiceReading<'_>) -> Option<String> {
     let first = facts.history.completed(Role::ReadService, facts.subject_member()).next();
     let first = first.and_then(|attempt| attempt.step_run.output()).map_or(current, ServiceReading);
-    let why = if let Some(why) = current.string_field("unstartable").or(first.string_field("failed")) {
-        why
-    } else if first.has_flag("crashing") {
-        "it keeps crashing (see its log)"
-    } else if current.has_flag("concealed") && !first.has_flag("concealed") {
-        "someone has masked it since it was read"
-    } else {
-        return None;
-    };
+    let why =
+        if let Some(why) = current.string_field("unstartable").or(first.string_field("failed")) {
+            why
+        } else if first.has_flag("crashing") {
+            "it keeps crashing (see its log)"
+        } else if current.has_flag("concealed") && !first.has_flag("concealed") {
+            "someone has masked it since it was read"
+        } else {
+            return None;
+        };
     Some(why.to_owned())
 }
 

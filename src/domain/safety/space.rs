@@ -54,6 +54,8 @@ fn check_database_fits(facts: &SafetyCheckInput<'_>, bytes: i64) -> SafetyCheckR
     let member = facts.subject_member();
     let space = facts.read(SafetyRead::Space(member.to_owned(), Some(bytes)))?;
     space["lacks"].as_str().map_or(Ok(()), |shortage| {
-        refuse(format!("{member} cannot hold the database: {shortage}. Free some space on that disk"))
+        refuse(format!(
+            "{member} cannot hold the database: {shortage}. Free some space on that disk"
+        ))
     })
 }

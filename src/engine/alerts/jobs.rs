@@ -193,7 +193,8 @@ impl IntakeJobs {
                 self.listing = Some(listing);
             } else if listing.request.counts_as_delivery && listing.owner != OwnerId::NONE {
                 (listing.owner, listing.missing) = (OwnerId::NONE, AlertScanCursor::default());
-                listing.request.requested_at = listing.request.requested_at.before(UNMATCHED_RESOLVE_DELAY);
+                listing.request.requested_at =
+                    listing.request.requested_at.before(UNMATCHED_RESOLVE_DELAY);
                 self.listing = Some(listing);
             }
         }

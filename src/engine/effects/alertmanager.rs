@@ -44,7 +44,8 @@ impl EffectRunner {
             self.spawn_silence_read(cell, target.clone(), asked, cell_cancel);
         }
         let (cluster, target, intake) = (cell.name().clone(), target.clone(), intake.clone());
-        let request = ListRequest { requested_at: asked, counts_as_delivery: cell.inventory().polls_alerts };
+        let request =
+            ListRequest { requested_at: asked, counts_as_delivery: cell.inventory().polls_alerts };
         let work = async move {
             match target.alerts().await {
                 Some(Ok(mut alerts)) => {
@@ -138,7 +139,10 @@ fn select_silences(cluster: &Cluster, listed: SilenceList, asked: Time) -> Silen
             if error.kind == ErrorKind::Unavailable {
                 return SilenceReading::Unanswered;
             }
-            SilenceReading::Unreadable(UnreadableSilences { requested_at: asked, why: error.message })
+            SilenceReading::Unreadable(UnreadableSilences {
+                requested_at: asked,
+                why: error.message,
+            })
         }
     }
 }

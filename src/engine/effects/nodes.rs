@@ -45,7 +45,8 @@ impl EffectRunner {
         limit: Duration,
         cell_cancel: &CellCancelTokens,
     ) {
-        let NodeProbeRequest { hosts, pods, list_leases: leases, was_last_probe_slow: was_silent } = wanted;
+        let NodeProbeRequest { hosts, pods, list_leases: leases, was_last_probe_slow: was_silent } =
+            wanted;
         let last = if was_silent { LastProbeOutcome::Silent } else { LastProbeOutcome::Other };
         let (probe_limits, hurry) = (self.node_lanes.clone(), cell_cancel.hurry.clone());
         let (clock, metrics) = (self.clock.clone(), self.metrics.clone());

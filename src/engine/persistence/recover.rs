@@ -207,7 +207,8 @@ fn recover_retired_cell(
 ) -> RecoveredCell {
     let cluster = Arc::new(Cluster::placeholder(name.clone()));
     let target = quorate_targets::cluster::create_target(cluster.clone());
-    let setup = CellConfig { is_removed_from_inventory: true, ..cell_setup(settings, cluster, &target) };
+    let setup =
+        CellConfig { is_removed_from_inventory: true, ..cell_setup(settings, cluster, &target) };
     RecoveredCell::new(setup, target, folded, observed, clock)
 }
 

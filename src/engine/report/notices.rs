@@ -70,7 +70,8 @@ impl EffectRunner {
         if cell.inventory().hosting_cluster.is_none() {
             return;
         }
-        let (now, version, target) = (recovery_status(cell), cell.state.next_position, target.clone());
+        let (now, version, target) =
+            (recovery_status(cell), cell.state.next_position, target.clone());
         if before.is_some_and(|before| recovery_status(before) == now) {
             return;
         }
@@ -90,8 +91,10 @@ fn recovery_status(cell: &Cell) -> RecoveryStatus {
     let loss = state.rebuild_losses().next_back();
     let is_down = cell.last_observation().is_some_and(|look| look.judgement.lacks_quorum());
     let is_ended = |run: &Run| {
-        let mut later =
-            state.runs.values().filter(|later| later.id > run.id && later.point_of_no_return.is_some());
+        let mut later = state
+            .runs
+            .values()
+            .filter(|later| later.id > run.id && later.point_of_no_return.is_some());
         later.any(|later| matches!(later.finished, Some((Outcome::Succeeded, ..))))
     };
     let grows = state

@@ -565,7 +565,9 @@ fn reading_view<T>(
 /// The reason for a cluster's verdict, or for the lack of one.
 fn describe_verdict(cell: &Cell, judgement: Option<&Judgement>) -> String {
     match judgement {
-        _ if cell.setup.is_removed_from_inventory => "the cluster is no longer in the configuration".into(),
+        _ if cell.setup.is_removed_from_inventory => {
+            "the cluster is no longer in the configuration".into()
+        }
         _ if !cell.inventory().has_etcd() => crate::problem::describe_etcd(cell),
         Some(Judgement { members, reason, .. }) => {
             let held = members.iter().filter(|(_, it)| it.quiesced && it.alive == Some(true));

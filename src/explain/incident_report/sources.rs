@@ -56,7 +56,9 @@ pub(super) fn related_losses(cell: &Cell, incident: &Incident, runs: &[&Run]) ->
 /// attestations and pauses. The latter have no index, so they are the positions that no incident or run has.
 pub fn journal_positions(cell: &Cell, incident: &Incident) -> Vec<u64> {
     let state = &cell.state;
-    let (Some(first), Some(last)) = (incident.record_positions.first(), incident.record_positions.last()) else {
+    let (Some(first), Some(last)) =
+        (incident.record_positions.first(), incident.record_positions.last())
+    else {
         return Vec::new();
     };
     let end = if incident.closed.is_some() { *last } else { state.next_position };

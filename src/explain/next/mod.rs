@@ -121,7 +121,11 @@ impl<'c> Advisor<'c> {
         if let Some(step) = self.step_without_repair(problem, now) {
             return step;
         }
-        if let Some(run) = self.cell.active_repair_run().filter(|run| run.plan.scope.locks_cluster_or_control_plane()) {
+        if let Some(run) = self
+            .cell
+            .active_repair_run()
+            .filter(|run| run.plan.scope.locks_cluster_or_control_plane())
+        {
             return self.step_for_run(run);
         }
         let mut step = match problem.incident.and_then(|id| self.cell.state.incidents.get(&id)) {
@@ -297,7 +301,8 @@ impl<'c> Advisor<'c> {
             let (state, readings) =
                 (probe.judgement.members.get(member), probe.evidence.members.get(member));
             state.is_some_and(|it| {
-                let is_replaced = it.data_replaced_reason.is_some() && it.data == Some(DataState::Present);
+                let is_replaced =
+                    it.data_replaced_reason.is_some() && it.data == Some(DataState::Present);
                 it.alive == Some(false)
                     && it.permanence.is_none()
                     && (is_replaced || readings.is_some_and(|it| it.data.is_foreign_data))

@@ -215,7 +215,9 @@ impl ApprovalRequestView {
     }
 
     pub(crate) fn with_forecast_and_history(self, cell: &Cell, run: &Run) -> Self {
-        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| self.open) else { return self };
+        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| self.open) else {
+            return self;
+        };
         let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
         let denials = cell.earlier_denials(run).filter_map(DenialView::from_run);
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));

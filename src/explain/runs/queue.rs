@@ -202,6 +202,8 @@ fn incident_subject(cell: &Cell, id: IncidentId) -> BTreeMap<String, String> {
 pub fn run_subject(cell: &Cell, run: &Run) -> BTreeMap<String, String> {
     match run.incident {
         Some(id) => incident_subject(cell, id),
-        None => run.plan.manual_or_scheduled.iter().flat_map(|order| &order.labels).cloned().collect(),
+        None => {
+            run.plan.manual_or_scheduled.iter().flat_map(|order| &order.labels).cloned().collect()
+        }
     }
 }

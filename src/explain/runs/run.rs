@@ -321,8 +321,11 @@ impl RunView {
         view.phases =
             phases::group_into_phases(&items, view.failure.is_some() || view.parked.is_some());
         // The step that asks has not run, whatever became of the request.
-        let asked =
-            run.approval_request.as_ref().filter(|_| run.approval.is_none()).map(|(step, _)| step.to_string());
+        let asked = run
+            .approval_request
+            .as_ref()
+            .filter(|_| run.approval.is_none())
+            .map(|(step, _)| step.to_string());
         for phase in view.phases.iter_mut().filter(|it| it.step.is_some() && it.step == asked) {
             phase.state =
                 if run.is_awaiting_approval() { "awaiting_approval" } else { "not_approved" }

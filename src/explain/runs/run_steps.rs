@@ -119,7 +119,8 @@ impl<'a> StepViewBuilder<'a> {
 
     fn add_steps(&mut self, steps: &[Step], scope: &Path, depth: usize) {
         let run = self.run;
-        let params = if scope.is_root() { Some(&run.plan.params) } else { run.call_params.get(scope) };
+        let params =
+            if scope.is_root() { Some(&run.plan.params) } else { run.call_params.get(scope) };
         let params = params
             .map(|all| Value::map(all.iter().map(|(name, value)| (name.as_str(), value.clone()))));
         for step in steps {
@@ -148,8 +149,8 @@ impl<'a> StepViewBuilder<'a> {
                 | StepKind::RecordNote(_)
                 | StepKind::Approve(_) => continue,
             }
-            let has_begun =
-                self.run.foreach_items.contains_key(&path) || self.run.call_params.contains_key(&path);
+            let has_begun = self.run.foreach_items.contains_key(&path)
+                || self.run.call_params.contains_key(&path);
             if !self.run.steps.contains_key(&path) && has_begun {
                 let inside = self.out[place + 1..].iter();
                 let words: Vec<_> = inside.map(|step| step.state.as_str()).collect();
@@ -178,7 +179,8 @@ impl<'a> StepViewBuilder<'a> {
         };
         view.changed = view.changed.filter(|_| writes);
         if matches!(step.kind, StepKind::Approve(_))
-            && let Some((asked, _)) = run.approval_request.as_ref().filter(|(asked, _)| asked == path)
+            && let Some((asked, _)) =
+                run.approval_request.as_ref().filter(|(asked, _)| asked == path)
             && !run.steps.contains_key(asked)
         {
             view.state = approval_step_state(run).into();

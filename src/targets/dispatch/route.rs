@@ -432,7 +432,11 @@ async fn recover_lost_outcome(
     }
     let message =
         format!("{} It is unknown whether {name} took effect on {host}.", text::sentence(&why));
-    Err(Failure { still_running: true, connection_was_lost: was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
+    Err(Failure {
+        still_running: true,
+        connection_was_lost: was_lost,
+        ..Failure::new(ErrorKind::Unavailable, message)
+    })
 }
 
 #[cfg(test)]

@@ -73,7 +73,8 @@ impl KubernetesTarget {
         let Ok(nodes) = self.nodes.wait_for_nodes(self.access.limit).await else {
             return Vec::new();
         };
-        let is_ready = |node: &Node| node.ready.as_ref().is_some_and(|one| one.is_true == Some(true));
+        let is_ready =
+            |node: &Node| node.ready.as_ref().is_some_and(|one| one.is_true == Some(true));
         let mut sample: Vec<_> = nodes
             .iter()
             .filter(|(name, node)| {

@@ -51,7 +51,8 @@ impl std::fmt::Debug for PortForwardAccess {
 
 impl PortForwardAccess {
     pub(crate) fn for_cluster(cluster: &Arc<Cluster>) -> Self {
-        let access = cluster.hosting_cluster.as_ref().and_then(|_| KubeApiAccess::for_cluster(cluster));
+        let access =
+            cluster.hosting_cluster.as_ref().and_then(|_| KubeApiAccess::for_cluster(cluster));
         Self(access.map(|access| Arc::new((access, cluster.clone()))))
     }
 

@@ -165,7 +165,9 @@ impl RawNode {
                 .take(ADDRESSES_MAX)
                 .map(|one| truncate_text(&one.address))
                 .collect(),
-            controller_annotations: marks.map(|(key, value)| (key.into(), truncate_text(&value))).collect(),
+            controller_annotations: marks
+                .map(|(key, value)| (key.into(), truncate_text(&value)))
+                .collect(),
         };
         (metadata.name.into(), Arc::new(node))
     }
@@ -271,7 +273,10 @@ mod tests {
             (node.zone.as_deref(), node.provider_id.as_deref()),
             (Some("a"), Some("kind://n1"))
         );
-        assert_eq!(node.machine_id, Some(Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
+        assert_eq!(
+            node.machine_id,
+            Some(Uuid::from_u128(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef))
+        );
         assert_eq!(
             node.addresses.iter().map(|a| &**a).collect::<Vec<_>>(),
             ["10.0.0.1", "fd00::1"]

@@ -6,7 +6,9 @@ use quorate::{
     domain::base::time::{format_duration, parse_duration},
     sim::SimulatedMemberState,
 };
-use quorate_domain::node::conditions::{DEFAULT_REMEDIES, FLAPPING, is_problem_when_true_by_default};
+use quorate_domain::node::conditions::{
+    DEFAULT_REMEDIES, FLAPPING, is_problem_when_true_by_default,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -100,7 +102,11 @@ fn problem_alert_lists_default_conditions() {
     let names: Vec<_> = names.filter(|name| !["DiskPressure", FLAPPING].contains(name)).collect();
     let expr: String = rule["expr"].as_str().unwrap().split_whitespace().collect();
     for status in [true, false] {
-        let bad: Vec<_> = names.iter().copied().filter(|name| is_problem_when_true_by_default(name) == status).collect();
+        let bad: Vec<_> = names
+            .iter()
+            .copied()
+            .filter(|name| is_problem_when_true_by_default(name) == status)
+            .collect();
         let matcher = format!("status=\"{status}\",condition=~\"{}\"", bad.join("|"));
         assert!(expr.contains(&matcher), "{matcher}");
     }

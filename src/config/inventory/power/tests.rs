@@ -132,7 +132,10 @@ fn template_is_filled_per_node() {
         let (cluster, found) = load_cluster(&with_template(&power));
         assert_eq!(found, [], "{power}");
         let template = cluster.unwrap().node_template.clone().unwrap().power.unwrap();
-        assert_eq!(template.for_node("n1", Some("x://rack/7")).unwrap().controller_and_machine(), entry);
+        assert_eq!(
+            template.for_node("n1", Some("x://rack/7")).unwrap().controller_and_machine(),
+            entry
+        );
     }
 }
 

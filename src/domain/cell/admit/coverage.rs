@@ -110,7 +110,8 @@ impl MonitoringSurvey {
                 && can_trigger(response, &cluster_variable, |_| true)
         });
         let usable: Vec<&Response> = usable.collect();
-        let alert_triggered = usable.iter().copied().filter(|response| !response.is_probe_triggered_in(cluster));
+        let alert_triggered =
+            usable.iter().copied().filter(|response| !response.is_probe_triggered_in(cluster));
         let alert_triggered: Vec<&Response> = alert_triggered.collect();
         let gaps = [
             ("triggers", self.missing_rules_warning(&alert_triggered, &cluster_variable)),
@@ -147,7 +148,11 @@ impl MonitoringSurvey {
     }
 
     /// Names the responses for which Prometheus has no alerting rule.
-    fn missing_rules_warning(&self, responses: &[&Response], cluster_variable: &Value) -> Option<String> {
+    fn missing_rules_warning(
+        &self,
+        responses: &[&Response],
+        cluster_variable: &Value,
+    ) -> Option<String> {
         let loaded = match self.alert_rules.as_ref()? {
             Ok(loaded) => loaded,
             Err(why) => {
@@ -159,8 +164,9 @@ impl MonitoringSurvey {
                 });
             }
         };
-        let untriggered =
-            responses.iter().filter(|one| !is_triggered_by(one, cluster_variable, loaded, |_| true));
+        let untriggered = responses
+            .iter()
+            .filter(|one| !is_triggered_by(one, cluster_variable, loaded, |_| true));
         Some(format!(
             "Prometheus has no alerting rule that triggers {}. Unless their alerts come from elsewhere, these repairs \
              never start. Run `quorate rules export shipped`, and load the files in `shipped/alerts` into Prometheus.",
@@ -169,7 +175,11 @@ impl MonitoringSurvey {
     }
 
     /// Names the members that Prometheus does not scrape, and the responses whose alerts cannot fire without them.
-    fn missing_targets_warning(&self, responses: &[&Response], cluster_variable: &Value) -> Option<String> {
+    fn missing_targets_warning(
+        &self,
+        responses: &[&Response],
+        cluster_variable: &Value,
+    ) -> Option<String> {
         if self.unscraped.is_empty() {
             return None;
         }
@@ -177,7 +187,9 @@ impl MonitoringSurvey {
         let untriggered = responses.iter().copied().filter(|one| {
             loaded.is_some_and(|loaded| {
                 is_triggered_by(one, cluster_variable, loaded, |_| true)
-                    && !is_triggered_by(one, cluster_variable, loaded, |rule| !rule.needs_etcd_targets)
+                    && !is_triggered_by(one, cluster_variable, loaded, |rule| {
+                        !rule.needs_etcd_targets
+                    })
             })
         });
         let untriggered = names(untriggered)
@@ -191,7 +203,11 @@ impl MonitoringSurvey {
     }
 
     /// Names the responses that need the members' metrics to confirm a fault.
-    fn missing_metrics_warning(&self, responses: &[&Response], cluster: &Cluster) -> Option<String> {
+    fn missing_metrics_warning(
+        &self,
+        responses: &[&Response],
+        cluster: &Cluster,
+    ) -> Option<String> {
         if self.without_metrics.is_empty() {
             return None;
         }
@@ -256,12 +272,17 @@ fn is_triggered_by(
 }
 
 /// Whether `when` can hold if only the signals that pass `can_fire` ever fire.
-fn can_trigger(response: &Response, cluster_variable: &Value, can_fire: impl Fn(&str) -> bool) -> bool {
+fn can_trigger(
+    response: &Response,
+    cluster_variable: &Value,
+    can_fire: impl Fn(&str) -> bool,
+) -> bool {
     let can_fire_names: Vec<&str> =
         response.signals.keys().map(String::as_str).filter(|it| can_fire(it)).collect();
     let signals = response.signals.keys().map(|name| {
         // The count of a signal that can fire stays unknown, since any number of its alerts may fire.
-        let counts = (!can_fire_names.contains(&name.as_str())).then_some(("firing", Value::Int(0)));
+        let counts =
+            (!can_fire_names.contains(&name.as_str())).then_some(("firing", Value::Int(0)));
         (name.as_str(), Value::map(counts))
     });
     let known = TriggerVariables { cluster: cluster_variable, signals: Value::map(signals) };

@@ -95,7 +95,9 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
     check_cluster_state(facts)
         .or_else(|| check_confirmation(facts))
         .or_else(|| check_timing(facts))
-        .or_else(|| facts.playbook_guards.iter().find_map(|guard| guard.blocking_decision(facts.now)))
+        .or_else(|| {
+            facts.playbook_guards.iter().find_map(|guard| guard.blocking_decision(facts.now))
+        })
         .or_else(|| observe_mode_decision(facts.observe_mode_playbook.as_deref()?))
         .unwrap_or_else(|| Decision {
             action: DecisionAction::Run,
@@ -236,7 +238,8 @@ fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
         return blocking_decision(DecisionAction::Escalate, Reason::Attempts, text);
     }
     if facts.rung_due_at > now {
-        let text = format!("The ladder's next playbook is due at {}.", text::time(facts.rung_due_at));
+        let text =
+            format!("The ladder's next playbook is due at {}.", text::time(facts.rung_due_at));
         return blocking_decision(DecisionAction::Wait(facts.rung_due_at), Reason::Grace, text);
     }
     None

@@ -118,7 +118,9 @@ impl Guard {
             Self::Unseen(text) => {
                 Some(Decision::blocked(DecisionAction::Ask, Reason::Permanence, text.as_str()))
             }
-            Self::LossBudget(check) => check.as_ref().err().map(|excess| loss_budget_decision(excess)),
+            Self::LossBudget(check) => {
+                check.as_ref().err().map(|excess| loss_budget_decision(excess))
+            }
             Self::LossOpen(loss) => loss.map(|loss| {
                 let text = format!("An earlier data loss, {}, is not acknowledged.", loss.short());
                 Decision::blocked(DecisionAction::Ask, Reason::LossOpen, text)

@@ -79,8 +79,16 @@ pub(in crate::cell) fn neutral_facts<'a>(
 pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     let (ledger, guards) = (Ledger::default(), no_guards());
     let neutral = || neutral_facts(facts.now, &ledger, &guards);
-    let Facts { ever_healthy, isolation, paused, maintenance, grace, conflict, observe_mode_playbook, .. } =
-        facts.clone();
+    let Facts {
+        ever_healthy,
+        isolation,
+        paused,
+        maintenance,
+        grace,
+        conflict,
+        observe_mode_playbook,
+        ..
+    } = facts.clone();
     let general = [
         (Facts { ever_healthy, ..neutral() }, Reason::Forming, "the cluster has been seen healthy"),
         (Facts { isolation, ..neutral() }, Reason::Blind, "quorate is not network-isolated"),
@@ -91,14 +99,17 @@ pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     ];
     let general =
         general.iter().map(|(facts, reason, about)| GuardResult::from_facts(facts, *reason, about));
-    let playbook_guards =
-        facts.playbook_guards.iter().map(|guard| GuardResult::from_playbook_guard(guard, facts.now));
+    let playbook_guards = facts
+        .playbook_guards
+        .iter()
+        .map(|guard| GuardResult::from_playbook_guard(guard, facts.now));
     let mode = GuardResult::from_facts(
         &Facts { observe_mode_playbook, ..neutral() },
         Reason::Observe,
         "the mode is not `observe`",
     );
-    general.chain(timing_results(facts.ledger, facts.guards, facts.now))
+    general
+        .chain(timing_results(facts.ledger, facts.guards, facts.now))
         .chain(playbook_guards)
         .chain([mode])
         .collect()

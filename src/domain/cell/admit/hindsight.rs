@@ -72,7 +72,12 @@ impl Basis {
         now: Time,
     ) -> Self {
         let is_partial = trim_to_node(&mut values, incident.subject.node());
-        let basis = Self { values, is_partial, confirm_streak: held, decision: ResponseDecision::default() };
+        let basis = Self {
+            values,
+            is_partial,
+            confirm_streak: held,
+            decision: ResponseDecision::default(),
+        };
         Self { decision: basis.evaluate_response(response, (incident, ledger), now), ..basis }
     }
 
@@ -93,7 +98,8 @@ impl Basis {
         let mut reassigned = stored.clone();
         for name in response.signals.keys().map(String::as_str) {
             let still_matches = stored.get(name).and_then(|signal| matches_signal(name, signal));
-            let newly_matching = stored.values().find(|signal| matches_signal(name, signal) == Some(true));
+            let newly_matching =
+                stored.values().find(|signal| matches_signal(name, signal) == Some(true));
             let signal = match (still_matches, newly_matching) {
                 (Some(true), _) | (None, None) => continue,
                 (Some(false) | None, Some(newly_matching)) => newly_matching.clone(),
@@ -130,7 +136,14 @@ impl Basis {
         let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);
         let (verdict, missing) = (String::new(), None);
         let decision = decide(&Facts {
-            grace: GraceFacts { complete, holds, until: now, is_new_incident: false, verdict, missing },
+            grace: GraceFacts {
+                complete,
+                holds,
+                until: now,
+                is_new_incident: false,
+                verdict,
+                missing,
+            },
             has_rung: rung.is_some(),
             rung_due_at: incident.confirmed_at.unwrap_or(now).after(after),
             ..neutral_facts(now, ledger, &response.guards)
@@ -154,8 +167,11 @@ impl Basis {
 
 /// The rung after the playbook that ran last, in a ladder that may have been edited since.
 fn next_rung(incident: &Incident, response: &Response) -> usize {
-    let Some((_, last, _)) = incident.runs.last().filter(|_| incident.next_rung > 0) else { return 0 };
-    let matching_rungs = response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
+    let Some((_, last, _)) = incident.runs.last().filter(|_| incident.next_rung > 0) else {
+        return 0;
+    };
+    let matching_rungs =
+        response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
     let following = matching_rungs.map(|(index, _)| index + 1);
     following.min_by_key(|next| next.abs_diff(incident.next_rung)).unwrap_or(0)
 }

@@ -36,7 +36,9 @@ impl Cell {
                 self.name()
             )
         };
-        self.inventory().has_etcd().then(|| self.newest_backup_at().map(age).ok_or_else(no_backup_warning))
+        self.inventory()
+            .has_etcd()
+            .then(|| self.newest_backup_at().map(age).ok_or_else(no_backup_warning))
     }
 
     /// Gives an action that deletes backups the inputs of [`Retention`](crate::etcd::retention::Retention) that only

@@ -72,7 +72,8 @@ impl RunCleaner<'_> {
 
     /// Requests another comparison of the members' data, unless one is in flight.
     fn start_data_comparison(&mut self, follow_up: FollowUp) {
-        let Some(comparison) = self.draft.cell.setup.catalogue.values().find(|spec| spec.verifies_data)
+        let Some(comparison) =
+            self.draft.cell.setup.catalogue.values().find(|spec| spec.verifies_data)
         else {
             return;
         };
@@ -117,13 +118,8 @@ impl RunCleaner<'_> {
         if !is_healthy && last_report.is_some_and(|last_report| last_report.text == text) {
             return;
         }
-        let report = FollowUpReport {
-            run,
-            kind,
-            is_healthy,
-            ended: is_healthy,
-            text: text.to_owned(),
-        };
+        let report =
+            FollowUpReport { run, kind, is_healthy, ended: is_healthy, text: text.to_owned() };
         self.draft.apply_record(Record::FollowUpReported(report));
     }
 
@@ -132,11 +128,20 @@ impl RunCleaner<'_> {
     fn returned_old_members_report(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let key = (follow_up.run, follow_up.kind);
         let foreign = &self.draft.cell.probes.foreign;
-        let quorum_read =
-            self.draft.cell.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
-        let rebuilt_has_leader = quorum_read.is_some_and(|quorum_read| quorum_read.cluster_id == follow_up.cluster_id);
-        let replaced_cluster_id =
-            self.draft.cell.probes.last_known.as_ref().and_then(|last_known| last_known.rebuilt_from());
+        let quorum_read = self
+            .draft
+            .cell
+            .last_observation()
+            .and_then(|probe| probe.evidence.quorum_read.as_ref());
+        let rebuilt_has_leader =
+            quorum_read.is_some_and(|quorum_read| quorum_read.cluster_id == follow_up.cluster_id);
+        let replaced_cluster_id = self
+            .draft
+            .cell
+            .probes
+            .last_known
+            .as_ref()
+            .and_then(|last_known| last_known.rebuilt_from());
         let are_old = foreign.values().all(|id| Some(*id) == replaced_cluster_id);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted_members(follow_up.cluster_id)).collect();
@@ -161,19 +166,14 @@ impl RunCleaner<'_> {
             }
         });
         let ended = self.draft.now >= follow_up.until && warning.is_none();
-        let last_warning = self.draft.cell.state.findings.get(&key).map(|report| report.text.clone());
+        let last_warning =
+            self.draft.cell.state.findings.get(&key).map(|report| report.text.clone());
         if warning == last_warning && !ended {
             return None;
         }
         let is_healthy = warning.is_none();
         let text = warning.unwrap_or_else(|| "No old member answers.".into());
-        Some(FollowUpReport {
-            run: follow_up.run,
-            kind: follow_up.kind,
-            is_healthy,
-            ended,
-            text,
-        })
+        Some(FollowUpReport { run: follow_up.run, kind: follow_up.kind, is_healthy, ended, text })
     }
 
     /// The members that answer with this cluster's ID but are not in its member list. If a rebuild kept the cluster ID,
@@ -186,12 +186,15 @@ impl RunCleaner<'_> {
             .last_observation()
             .filter(|probe| probe.judgement.voters_current && !is_run_active);
         let list = probe.and_then(|probe| Some((probe, probe.evidence.quorum_read.as_ref()?)));
-        let Some((probe, quorum_read)) = list.filter(|(_, quorum_read)| quorum_read.cluster_id == cluster) else {
+        let Some((probe, quorum_read)) =
+            list.filter(|(_, quorum_read)| quorum_read.cluster_id == cluster)
+        else {
             return Vec::new();
         };
         let is_listed = |id: EtcdId| quorum_read.members.values().any(|listed| listed.id == id);
         let statuses = probe.evidence.members.iter();
-        let statuses = statuses.filter_map(|(name, readings)| Some((name, readings.client.value()?)));
+        let statuses =
+            statuses.filter_map(|(name, readings)| Some((name, readings.client.value()?)));
         let unlisted = statuses
             .filter(|(_, status)| status.cluster_id == cluster && !is_listed(status.member_id));
         unlisted.map(|(name, status)| format!("{name} (member {})", status.member_id)).collect()

@@ -167,13 +167,19 @@ impl Cell {
             );
             return ManualWorkItem { description, commands: Vec::new() };
         }
-        let description = format!("{description} It has the cluster's data. Start it, and do not move its data.");
+        let description =
+            format!("{description} It has the cluster's data. Start it, and do not move its data.");
         ManualWorkItem { description, commands: start_commands(run, self, member.as_str()) }
     }
 
     /// Advice for a `StatefulSet` pod that has yet to join. It names a playbook instead of commands, because joining by
     /// hand would need a helper pod on each volume and a change to the pod template for each step.
-    fn missing_pod_advice(&self, run: &Run, member: &MemberName, description: &str) -> ManualWorkItem {
+    fn missing_pod_advice(
+        &self,
+        run: &Run,
+        member: &MemberName,
+        description: &str,
+    ) -> ManualWorkItem {
         let cluster = self.name();
         let command = if run.plan.params.contains_key("member") {
             format!(
@@ -193,18 +199,28 @@ impl Cell {
     /// another cluster.
     fn is_superseded_survivor(&self, run: &Run, member: &MemberName) -> bool {
         let no_return_step = run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path));
-        let Some((built, no_return_step)) = run.built_cluster_id.zip(no_return_step) else { return false };
-        let current_read = self.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
-        let stored_since_rebuild = self.probes.last_known.as_deref().filter(|last_known| last_known.at > no_return_step.started_at);
-        let read = current_read.or_else(|| stored_since_rebuild.map(|last_known| &last_known.quorum_read));
+        let Some((built, no_return_step)) = run.built_cluster_id.zip(no_return_step) else {
+            return false;
+        };
+        let current_read =
+            self.last_observation().and_then(|probe| probe.evidence.quorum_read.as_ref());
+        let stored_since_rebuild = self
+            .probes
+            .last_known
+            .as_deref()
+            .filter(|last_known| last_known.at > no_return_step.started_at);
+        let read =
+            current_read.or_else(|| stored_since_rebuild.map(|last_known| &last_known.quorum_read));
         // Treat a cluster that a later run built like this run's own. It lists only members whose data the later run
         // restored or emptied, so starting a survivor that it lists cannot form a second cluster.
         let later_runs = || self.state.runs.values().filter(|one| one.started_at > run.started_at);
-        let is_built_by_quorate = |id| id == built || later_runs().any(|one| one.built_cluster_id == Some(id));
+        let is_built_by_quorate =
+            |id| id == built || later_runs().any(|one| one.built_cluster_id == Some(id));
         // A cluster that is not trusted never becomes the last known state, so only its doubt remains once it stops.
         let shows_other_cluster = |doubt: &HistoryDoubt| {
             let listed = self.probes.last_known.as_deref().and_then(|last_known| {
-                last_known.quorum_read
+                last_known
+                    .quorum_read
                     .members
                     .get(member)
                     .filter(|_| last_known.quorum_read.cluster_id == doubt.cluster.cluster_id)
@@ -212,12 +228,14 @@ impl Cell {
             !is_built_by_quorate(doubt.cluster.cluster_id)
                 || listed.is_some_and(|it| !doubt.cluster.voters.contains(&it.id))
         };
-        let trusted_at = self.probes.last_known.as_ref().map_or(run.started_at, |last_known| last_known.at);
+        let trusted_at =
+            self.probes.last_known.as_ref().map_or(run.started_at, |last_known| last_known.at);
         let mut doubts = self.state.doubts.raised_after(trusted_at.max(run.started_at));
         RunExecutor::chosen_survivor(run).is_some_and(|chosen| chosen.member == *member)
             && (doubts.any(shows_other_cluster)
                 || read.is_some_and(|quorum_read| {
-                    !is_built_by_quorate(quorum_read.cluster_id) || !quorum_read.members.contains_key(member)
+                    !is_built_by_quorate(quorum_read.cluster_id)
+                        || !quorum_read.members.contains_key(member)
                 }))
     }
 
@@ -229,9 +247,14 @@ impl Cell {
         let no_return_step = run.point_of_no_return.as_ref().and_then(|path| run.steps.get(path));
         let rebuild_started_at = no_return_step.map_or(run.started_at, |step| step.started_at);
         // Ignore a member list from before the rebuild, even if the cluster kept its ID.
-        let describes_rebuilt = |stored: &&LastKnownState, id| stored.epoch.cluster_id == id && stored.at >= rebuild_started_at;
-        let rebuilt_state = last_known.filter(|stored| run.built_cluster_id.is_none_or(|id| describes_rebuilt(stored, id)));
-        is_survivor || rebuilt_state.is_some_and(|stored| stored.quorum_read.voters().any(|(name, _)| name == member))
+        let describes_rebuilt = |stored: &&LastKnownState, id| {
+            stored.epoch.cluster_id == id && stored.at >= rebuild_started_at
+        };
+        let rebuilt_state = last_known
+            .filter(|stored| run.built_cluster_id.is_none_or(|id| describes_rebuilt(stored, id)));
+        is_survivor
+            || rebuilt_state
+                .is_some_and(|stored| stored.quorum_read.voters().any(|(name, _)| name == member))
     }
 
     /// The number of manual work items from all runs. A run without a detailed list counts as one.
@@ -282,7 +305,9 @@ impl RunCleaner<'_> {
             return;
         }
         let cluster_id_of = |last_known: &LastKnownState| last_known.epoch.cluster_id;
-        let known = run.built_cluster_id.or_else(|| self.draft.cell.probes.last_known.as_deref().map(cluster_id_of));
+        let known = run
+            .built_cluster_id
+            .or_else(|| self.draft.cell.probes.last_known.as_deref().map(cluster_id_of));
         // The cluster ID is unknown only if no probe has ever read it. The default ID is then a placeholder. Adding a
         // follow-up discards those with another cluster ID, so this one lasts until one with a real ID is added.
         let cluster_id = known.unwrap_or_default();
@@ -297,6 +322,12 @@ impl RunCleaner<'_> {
         let text = "All members are healthy voters. No manual work is left.".to_owned();
         let (run, kind) = (follow_up.run, follow_up.kind);
         let are_all_healthy_voters = self.draft.cell.members_not_healthy_voters().is_empty();
-        are_all_healthy_voters.then_some(FollowUpReport { run, kind, is_healthy: true, ended: true, text })
+        are_all_healthy_voters.then_some(FollowUpReport {
+            run,
+            kind,
+            is_healthy: true,
+            ended: true,
+            text,
+        })
     }
 }

@@ -41,7 +41,8 @@ impl Cell {
     ) -> Option<Call> {
         let StepKind::Action(marking_call) = &run.plan.step(&key.step)?.kind else { return None };
         let spec = self.setup.catalogue.get(marking_call.action.as_str())?;
-        let is_needed = entry.when.is_none() || run.cleanup_entries.get(key).is_some_and(|entry_run| entry_run.started);
+        let is_needed = entry.when.is_none()
+            || run.cleanup_entries.get(key).is_some_and(|entry_run| entry_run.started);
         let is_mark = spec.changes == ChangeScope::Nodes
             || (spec.stateless && key.list == CleanupList::Finally);
         if !is_mark || spec.undo != Some(&entry.call.action) || !is_needed {
@@ -75,14 +76,20 @@ impl Cell {
         if run.plan.is_routine() {
             return true; // A scheduled run leaves nothing that an operator must undo.
         }
-        let steps_in_doubt =
-            run.steps.iter().filter(|(_, step_run)| matches!(step_run.status, StepStatus::Doubted { .. }));
-        let steps_in_doubt: Vec<_> = steps_in_doubt.filter_map(|(path, _)| run.plan.step(path)).collect();
+        let steps_in_doubt = run
+            .steps
+            .iter()
+            .filter(|(_, step_run)| matches!(step_run.status, StepStatus::Doubted { .. }));
+        let steps_in_doubt: Vec<_> =
+            steps_in_doubt.filter_map(|(path, _)| run.plan.step(path)).collect();
         let pending_cleanup = parking::pending_cleanup_entries(run);
         let is_api_unresponsive =
             self.last_nodes_observation().is_some_and(|seen| !seen.servers.is_answering());
         let is_stuck = !steps_in_doubt.is_empty()
-            || run.cleanup_entries.values().any(|step_run| step_run.status.is_doubted_or_permanently_failed())
+            || run
+                .cleanup_entries
+                .values()
+                .any(|step_run| step_run.status.is_doubted_or_permanently_failed())
             || (is_api_unresponsive && !pending_cleanup.is_empty());
         is_stuck
             && !ActionHistory::of(run, &self.setup.catalogue).may_have_left_host_off()

@@ -138,7 +138,9 @@ impl Cell {
         });
         let beyond = counted.skip(self.inventory().etcd.backups.keep);
         let due = beyond.filter(|(run, kept)| {
-            kept.removal_stopped.as_ref().is_none_or(|(at, _)| now.since(*at) >= CLEANUP_RETRY_DELAY)
+            kept.removal_stopped
+                .as_ref()
+                .is_none_or(|(at, _)| now.since(*at) >= CLEANUP_RETRY_DELAY)
                 && self.why_cleanup_is_blocked(**run, now).is_none()
         });
         due.map(|(run, _)| *run).min()
@@ -154,11 +156,13 @@ impl Cell {
             let Some(kind @ StepKind::Action(call)) = run.plan.step(path).map(|it| &it.kind) else {
                 continue;
             };
-            let file_kind = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.retained_files);
-            let did_nothing =
-                matches!(&step_run.status, StepStatus::Failed { failure, .. } if failure.did_nothing);
-            let may_have_acted = !did_nothing && lists::needs_cleanup(step_run, CleanupList::Finally);
-            let file_kind = file_kind.filter(|_| step_run.earlier_attempt_may_have_acted || may_have_acted);
+            let file_kind =
+                self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.retained_files);
+            let did_nothing = matches!(&step_run.status, StepStatus::Failed { failure, .. } if failure.did_nothing);
+            let may_have_acted =
+                !did_nothing && lists::needs_cleanup(step_run, CleanupList::Finally);
+            let file_kind =
+                file_kind.filter(|_| step_run.earlier_attempt_may_have_acted || may_have_acted);
             if let Some((member, file_kind)) = kind.target_member(&step_run.args).zip(file_kind) {
                 kinds_by_member.entry(member).or_default().insert(file_kind);
                 has_moved_data |= call.traits.changes == ChangeScope::Data;
@@ -183,13 +187,16 @@ impl RunCleaner<'_> {
             let directories = kinds
                 .into_iter()
                 .flat_map(|file_kind| retained_data_dirs(cluster, member, run.id, file_kind));
-            let (folders, member, host) = (directories.collect(), member.name.clone(), member.host.clone());
+            let (folders, member, host) =
+                (directories.collect(), member.name.clone(), member.host.clone());
             Some(RetainedMemberFiles { member, host, folders, removed_at: None })
         });
         let member_files: Vec<RetainedMemberFiles> = member_files.collect();
         let is_backup =
             collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.has_measurements);
-        if member_files.is_empty() || (is_backup && !has_moved_data && outcome != Outcome::Cancelled) {
+        if member_files.is_empty()
+            || (is_backup && !has_moved_data && outcome != Outcome::Cancelled)
+        {
             return;
         }
         let is_fully_rolled_back = || {

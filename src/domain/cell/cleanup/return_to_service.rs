@@ -67,20 +67,22 @@ impl Cell {
             }
             StepStatus::Skipped | StepStatus::Disproved => false,
         };
-        let marks = run.steps.iter().filter(|(_, step_run)| has_acted(step_run)).filter_map(|(path, step_run)| {
-            let spec =
-                spec_of(path).filter(|it| matches!(it.role, Some(Role::Cordon | Role::Taint)))?;
-            let removal = catalogue.get(spec.undo?)?;
-            let mut entries = run.cleanup_entries.iter().filter(|(key, _)| key.step == *path);
-            let mut later = run.steps.iter().filter(|(_, it)| it.order > step_run.order);
-            let is_removed = entries.any(|(_, entry)| entry.output().is_some())
-                || later.any(|(path, step)| {
-                    step.output().is_some()
-                        && step.args["key"] == step_run.args["key"]
-                        && spec_of(path).is_some_and(|it| it.name == removal.name)
-                });
-            (!is_removed).then_some(Mark { step_run, removal })
-        });
+        let marks = run.steps.iter().filter(|(_, step_run)| has_acted(step_run)).filter_map(
+            |(path, step_run)| {
+                let spec = spec_of(path)
+                    .filter(|it| matches!(it.role, Some(Role::Cordon | Role::Taint)))?;
+                let removal = catalogue.get(spec.undo?)?;
+                let mut entries = run.cleanup_entries.iter().filter(|(key, _)| key.step == *path);
+                let mut later = run.steps.iter().filter(|(_, it)| it.order > step_run.order);
+                let is_removed = entries.any(|(_, entry)| entry.output().is_some())
+                    || later.any(|(path, step)| {
+                        step.output().is_some()
+                            && step.args["key"] == step_run.args["key"]
+                            && spec_of(path).is_some_and(|it| it.name == removal.name)
+                    });
+                (!is_removed).then_some(Mark { step_run, removal })
+            },
+        );
         let mut marks: Vec<_> = marks.collect();
         marks.sort_by_key(|mark| std::cmp::Reverse(mark.step_run.order));
         marks
@@ -88,8 +90,9 @@ impl Cell {
 
     /// The node of a run whose response returns nodes to service, and how long it must be healthy first.
     fn returning_node<'r>(&self, run: &'r Run) -> Option<(&'r NodeName, Duration)> {
-        let (response, subject) =
-            self.run_response_and_subject(run).filter(|_| run.plan.scope.returns_node_to_service)?;
+        let (response, subject) = self
+            .run_response_and_subject(run)
+            .filter(|_| run.plan.scope.returns_node_to_service)?;
         let (node, _) = run.plan.nodes.get_key_value(subject.node()?)?;
         Some((node, response.return_to_service?))
     }
@@ -120,8 +123,8 @@ impl Cell {
     /// healthy.
     pub fn planned_return(&self, node: &str, now: Time) -> Option<Option<Time>> {
         let mut runs = self.runs_awaiting_return();
-        let run =
-            runs.find(|run| self.returning_node(run).is_some_and(|(name, _)| name.as_str() == node))?;
+        let run = runs
+            .find(|run| self.returning_node(run).is_some_and(|(name, _)| name.as_str() == node))?;
         Some(self.return_time(run, now))
     }
 
@@ -148,7 +151,10 @@ impl Cell {
             let wait = wait.filter(|_| mark.taint_key() == Some(OUT_OF_SERVICE_TAINT));
             calls.extend(wait.into_iter().chain([mark.removal]).map(|spec| {
                 let args = spec.args.iter().filter_map(|arg| {
-                    Some((arg.name.to_owned(), Value::from_json(mark.step_run.args.get(arg.name)?)?))
+                    Some((
+                        arg.name.to_owned(),
+                        Value::from_json(mark.step_run.args.get(arg.name)?)?,
+                    ))
                 });
                 Call::new(spec.name.to_owned(), args.collect(), run.id, now)
             }));
@@ -184,7 +190,10 @@ impl RunCleaner<'_> {
             probe.began >= follow_up.from.after(WATCH_DELAY_MAX)
                 && probe.nodes.as_ref().is_some_and(|nodes| nodes.read_error.is_none())
         });
-        let Some(run) = cell.state.runs.get(&follow_up.run).filter(|_| is_node_probe_current) else { return };
+        let Some(run) = cell.state.runs.get(&follow_up.run).filter(|_| is_node_probe_current)
+        else {
+            return;
+        };
         let node = cell.returning_node(run).map(|(node, _)| node.as_str());
         let node = node.filter(|node| cell.node_replaced_reason(&run.plan, node).is_none());
         let state = node.and_then(|node| cell.node(node));
@@ -218,11 +227,20 @@ impl RunCleaner<'_> {
             let message = format!("quorate ended the run, because {why}. It had parked: {cause}");
             let failure = Failure::new(ErrorKind::Unavailable, message);
             let is_in_doubt = run.unwind.is_some()
-                || run.steps.values().any(|step_run| matches!(step_run.status, StepStatus::Doubted { .. }));
+                || run
+                    .steps
+                    .values()
+                    .any(|step_run| matches!(step_run.status, StepStatus::Doubted { .. }));
             let can_roll_back = run.point_of_no_return.is_none();
-            let outcome = if is_in_doubt || can_roll_back { Outcome::Parked } else { Outcome::Failed };
-            let event =
-                RunEvent::UnwindStarted { outcome, failure, undo: can_roll_back, stop: None, abandoned: None };
+            let outcome =
+                if is_in_doubt || can_roll_back { Outcome::Parked } else { Outcome::Failed };
+            let event = RunEvent::UnwindStarted {
+                outcome,
+                failure,
+                undo: can_roll_back,
+                stop: None,
+                abandoned: None,
+            };
             Some(Record::Run(RunRecord { run: run.id, event }))
         });
         for record in ended.collect::<Vec<_>>() {

@@ -45,11 +45,15 @@ impl Cell {
 /// Whether neither a member nor its host answers, and the member is not the current leader.
 pub(in crate::cell) fn is_member_unresponsive(probe: &Observation, member: &MemberName) -> bool {
     let Some(readings) = probe.evidence.members.get(member) else { return false };
-    let is_host_reachable = probe.evidence.hosts.get(&readings.host).is_some_and(|host| host.reachable);
-    let is_leader = probe.judgement.voters_current && probe.judgement.leader.as_ref() == Some(member);
+    let is_host_reachable =
+        probe.evidence.hosts.get(&readings.host).is_some_and(|host| host.reachable);
+    let is_leader =
+        probe.judgement.voters_current && probe.judgement.leader.as_ref() == Some(member);
     // A host that was not probed is also marked reachable. Count it as answering only if the member's process was
     // actually probed there.
-    !((is_host_reachable && readings.process.was_attempted()) || readings.shows_sign_of_life() || is_leader)
+    !((is_host_reachable && readings.process.was_attempted())
+        || readings.shows_sign_of_life()
+        || is_leader)
 }
 
 impl CommandHandler<'_> {
@@ -101,7 +105,8 @@ impl CommandHandler<'_> {
             });
         }
         let (at, until) = (self.draft.now, self.draft.now.after(options.duration));
-        let mut text = attested_message(&member, cluster, until, replacement_id, is_in_untrusted_cluster);
+        let mut text =
+            attested_message(&member, cluster, until, replacement_id, is_in_untrusted_cluster);
         if has_readable_data {
             text = format!(
                 "{text} Its data stays where it is. {}",
@@ -146,14 +151,21 @@ impl CommandHandler<'_> {
             .last_observation()
             .is_some_and(|probe| self.draft.cell.is_alive_only_by_old_readings(probe, member));
         let is_alive = state.alive == Some(true) || self.is_current_leader(member);
-        if !is_alive || ((is_in_untrusted_cluster || has_stopped_answering) && options.despite_data) {
+        if !is_alive || ((is_in_untrusted_cluster || has_stopped_answering) && options.despite_data)
+        {
             return Ok(());
         }
-        let run =
-            self.draft.cell.state.control_plane_run().filter(|_| state.quiesced && !is_in_untrusted_cluster);
+        let run = self
+            .draft
+            .cell
+            .state
+            .control_plane_run()
+            .filter(|_| state.quiesced && !is_in_untrusted_cluster);
         Err(match run {
             Some(run) => out_of_service_error(member, run.id),
-            None if is_in_untrusted_cluster => restored_member_error(member, self.draft.cell.name()),
+            None if is_in_untrusted_cluster => {
+                restored_member_error(member, self.draft.cell.name())
+            }
             None => OperatorCommandError::Invalid(format!(
                 "{member} is alive, so it cannot be attested as lost. To give it up, stop it first."
             )),
@@ -176,7 +188,9 @@ impl CommandHandler<'_> {
     ) -> Result<Option<Uuid>, OperatorCommandError> {
         let last_known = self.draft.cell.probes.last_known.as_deref();
         let seen = last_known.zip(self.draft.cell.last_observation());
-        let changed_ids = seen.and_then(|(last_known, probe)| last_known.changed_machine_ids(member, &probe.evidence));
+        let changed_ids = seen.and_then(|(last_known, probe)| {
+            last_known.changed_machine_ids(member, &probe.evidence)
+        });
         match (changed_ids, options.new_machine) {
             (Some((current_id, _)), true) => Ok(Some(current_id)),
             (Some((current_id, previous_id)), false) if !options.despite_data => {
@@ -199,8 +213,13 @@ impl CommandHandler<'_> {
     /// has been replaced, or the member reports the cluster ID of a list that the probe read and rejected. Attesting
     /// such a member gives up the data that it had in the original cluster.
     fn is_in_untrusted_cluster(&self, probe: &Observation, member: &MemberName) -> bool {
-        let known_wal_mark =
-            self.draft.cell.probes.last_known.as_deref().and_then(|last_known| last_known.wal_identities.get(member));
+        let known_wal_mark = self
+            .draft
+            .cell
+            .probes
+            .last_known
+            .as_deref()
+            .and_then(|last_known| last_known.wal_identities.get(member));
         let Some(readings) = probe.evidence.members.get(member) else { return false };
         let wal_mark = readings.data.value().and_then(|data| data.wal_identity.as_ref());
         let status = readings.client.value().filter(|status| status.leader.is_some());
@@ -254,9 +273,12 @@ impl CommandHandler<'_> {
             .flat_map(|probe| &probe.judgement.members);
         let others = members.filter(|(name, state)| *name != member && state.alive == Some(true));
         let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
-        let best = best.map_or("no other live member reports a revision".to_owned(), |(revision, name)| {
-            format!("the most recent live member is {name} at revision {revision}")
-        });
+        let best = best.map_or(
+            "no other live member reports a revision".to_owned(),
+            |(revision, name)| {
+                format!("the most recent live member is {name} at revision {revision}")
+            },
+        );
         let chosen =
             self.draft.cell.state.control_plane_run().and_then(RunExecutor::chosen_survivor);
         if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
@@ -319,7 +341,8 @@ impl CommandHandler<'_> {
 
     /// Ends the attestations that a probe contradicts.
     pub(in crate::cell) fn end_contradicted_attestations(&mut self, probe: &Observation) {
-        let current = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
+        let current =
+            probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
         if let Some(set) = current {
             self.move_attestations_to_new_names(&set.members);
         }
@@ -442,8 +465,8 @@ pub(in crate::cell) fn describe_attestations(
         state.is_some_and(|state| state.permanence == Some(Permanence::Attested))
     };
     let attestations = cell.state.attested.iter();
-    let attestations =
-        attestations.filter(|(member, attestation)| attestation.is_valid_at(now) && is_relied_on(member));
+    let attestations = attestations
+        .filter(|(member, attestation)| attestation.is_valid_at(now) && is_relied_on(member));
     let line = |(member, attestation): (&MemberName, &Attestation)| {
         let since = attestation
             .since

@@ -129,12 +129,14 @@ impl CommandHandler<'_> {
         attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let (parked, inventory) = (self.find_parked_run(run)?, self.draft.cell.inventory());
-        let has_inventory_changed = !self.draft.cell.setup.is_removed_from_inventory && !parked.plan.matches_inventory(inventory);
+        let has_inventory_changed = !self.draft.cell.setup.is_removed_from_inventory
+            && !parked.plan.matches_inventory(inventory);
         // A run started by an old quorate version (store schema 1) does not continue past its point of no
         // return until an operator has checked it. Resuming counts as that check. It is recorded by journalling
         // `places`, the digest of the members' data locations.
         let confirms_legacy_run = parked.plan.is_legacy && parked.point_of_no_return.is_some();
-        let places = (has_inventory_changed || confirms_legacy_run).then(|| parked.plan.data_locations_digest(inventory));
+        let places = (has_inventory_changed || confirms_legacy_run)
+            .then(|| parked.plan.data_locations_digest(inventory));
         let retry = resume::paths_to_retry(parked);
         let event =
             RunEvent::RunResumed { by: attribution.by, reason: attribution.reason, retry, places };
@@ -242,7 +244,8 @@ impl CommandHandler<'_> {
 
     /// Tells the operator when quorate will request approval again after a denial or a stop. Empty if it will not.
     fn next_request_hint(&mut self, run: RunId) -> String {
-        let Some(next_request_at) = self.draft.incident_handler().next_approval_request_time(run) else {
+        let Some(next_request_at) = self.draft.incident_handler().next_approval_request_time(run)
+        else {
             return String::new();
         };
         format!(
@@ -261,7 +264,9 @@ impl CommandHandler<'_> {
         max_loss: Option<u64>,
     ) -> Result<CommandReply, OperatorCommandError> {
         let found = self.find_run(run)?;
-        let Some((_, ask)) = found.approval_request.as_ref().filter(|_| found.is_awaiting_approval()) else {
+        let Some((_, ask)) =
+            found.approval_request.as_ref().filter(|_| found.is_awaiting_approval())
+        else {
             return Err(no_request_error(found));
         };
         if let Some(node) = found.attested_node() {
@@ -297,7 +302,9 @@ impl CommandHandler<'_> {
         let shortage = self.draft.cell.budget_shortage(found, self.draft.now);
         let budget_note = shortage
             .map_or(String::new(), |shortage| format!(" {shortage} This run exceeds that."));
-        Ok(self.record_event_and_reply(run, event, &format!("is approved.{budget_note}")).then_watch(run))
+        Ok(self
+            .record_event_and_reply(run, event, &format!("is approved.{budget_note}"))
+            .then_watch(run))
     }
 
     fn abandon(
@@ -313,14 +320,15 @@ impl CommandHandler<'_> {
             return Ok(format!("{} is abandoned.", run.short()).into());
         }
         let parked = self.find_parked_run(run)?;
-        let undo =
-            parked.point_of_no_return.is_none() && !self.draft.cell.is_restored_cluster_in_use(parked);
-        let is_missing_from_inventory =
-            self.draft.cell.setup.is_removed_from_inventory && self.draft.cell.inventory().etcd.members.is_empty();
+        let undo = parked.point_of_no_return.is_none()
+            && !self.draft.cell.is_restored_cluster_in_use(parked);
+        let is_missing_from_inventory = self.draft.cell.setup.is_removed_from_inventory
+            && self.draft.cell.inventory().etcd.members.is_empty();
         // The refusals below apply only if the rollback still has to change the cluster. It is acceptable if it only
         // fails to remove quorate's own files, such as its claim file, because those do not block other runs for long.
         let mut pending_cleanup = parking::pending_cleanup_entries(parked).into_iter();
-        let rollback_changes_cluster = undo && pending_cleanup.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
+        let rollback_changes_cluster =
+            undo && pending_cleanup.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
         let may_serve = !self.draft.cell.setup.is_removed_from_inventory
             && self.draft.cell.last_observation().is_none_or(|probe| {
                 !probe.judgement.lacks_quorum() || probe.evidence.quorum_read.is_some()

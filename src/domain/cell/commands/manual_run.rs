@@ -52,7 +52,8 @@ impl CommandHandler<'_> {
             return Err(self.blocking_guard_error(&plan, &run_subject, &decision));
         }
         // A guard that needs an operator's judgement forces an approval request in every mode.
-        let guards = run_subject.component_guards(&self.draft.cell, /* approver_decides */ false);
+        let guards =
+            run_subject.component_guards(&self.draft.cell, /* approver_decides */ false);
         let needs_approval = guards.iter().any(|guard| {
             guard
                 .blocking_decision(self.draft.now)
@@ -132,7 +133,8 @@ impl CommandHandler<'_> {
 
 /// Explains that a guard cannot be overridden, and what to do instead.
 fn not_overridable_message(reason: Reason) -> String {
-    let left_to_approver = [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
+    let left_to_approver =
+        [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
     if left_to_approver.contains(&reason) {
         return format!(
             "The guard {reason} cannot be overridden. Omit the override, and answer the run's approval request with \

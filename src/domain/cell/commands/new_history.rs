@@ -46,7 +46,9 @@ impl Cell {
     /// have been of the new one.
     fn end_of_history(&self, previous: &LastKnownState) -> (i64, Time) {
         let doubt = self.state.doubts.open.first();
-        doubt.map_or((previous.quorum_read.revision, previous.at), |it| (it.last_revision, it.last_seen))
+        doubt.map_or((previous.quorum_read.revision, previous.at), |it| {
+            (it.last_revision, it.last_seen)
+        })
     }
 
     /// The new history, unless something of the previous cluster may still serve.

@@ -71,10 +71,12 @@ impl CellDraft {
     /// Approves a run's open request with the attestation that is waiting for it. Returns false if there is no such
     /// request or attestation.
     pub(in crate::cell) fn apply_node_attestation(&mut self, run: &Run) -> bool {
-        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| run.is_awaiting_approval()) else {
+        let Some((_, ask)) = run.approval_request.as_ref().filter(|_| run.is_awaiting_approval())
+        else {
             return false;
         };
-        let Some(Attribution { by, reason }) = self.cell.probes.pending_off_attestations.remove(&run.id)
+        let Some(Attribution { by, reason }) =
+            self.cell.probes.pending_off_attestations.remove(&run.id)
         else {
             return false;
         };
@@ -112,7 +114,8 @@ impl CommandHandler<'_> {
             Some(run) => run.id,
             None => self.start_release(node, &attribution)?,
         };
-        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.probes.pending_off_attestations);
+        let (state, attested) =
+            (&self.draft.cell.state, &mut self.draft.cell.probes.pending_off_attestations);
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
         attested.insert(run, attribution);
         let text = format!(

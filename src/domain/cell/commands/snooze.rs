@@ -73,7 +73,8 @@ impl CommandHandler<'_> {
         attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
-        let is_over_unhealthy_limit = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
+        let is_over_unhealthy_limit =
+            cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
         let others = cell.state.open_incidents().filter(|other| {
             is_over_unhealthy_limit
                 && other.id != incident

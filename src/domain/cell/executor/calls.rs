@@ -28,12 +28,14 @@ impl RunExecutor<'_> {
         args: BTreeMap<String, Value>,
         step_run: Option<&StepRun>,
     ) -> Call {
-        let started = step_run.filter(|step_run| step_run.started).map(|step_run| step_run.started_at);
+        let started =
+            step_run.filter(|step_run| step_run.started).map(|step_run| step_run.started_at);
         let started_at = started.unwrap_or(self.draft.now);
         let mut call = Call::new(action.action.clone(), args, run.id, started_at);
         call.is_repeated = started.is_some();
         call.finished_runs = self.draft.cell.recently_finished_runs(run);
-        if action.traits.returns_member_to_service || action.traits.changes == ChangeScope::Nothing {
+        if action.traits.returns_member_to_service || action.traits.changes == ChangeScope::Nothing
+        {
             self.add_force_new_cluster_arg(&mut call);
         }
         self.exclude_signals_from_silence(&mut call);
@@ -60,7 +62,8 @@ impl RunExecutor<'_> {
             // StatefulSet, pass all voters: Kubernetes starts the pod of an unstarted voter by itself, so that pod must
             // be fenced like any other.
             let has_host_access = self.draft.cell.inventory().etcd.has_host_access();
-            let sole_started_voter = last_known.quorum_read.sole_voter_without_quorum().filter(|_| has_host_access);
+            let sole_started_voter =
+                last_known.quorum_read.sole_voter_without_quorum().filter(|_| has_host_access);
             let voters = last_known.quorum_read.voters().map(|(name, _)| name);
             let voters = voters.filter(|name| sole_started_voter.is_none_or(|only| only == *name));
             let voters = voters.map(|name| Value::str(name.as_str()));
@@ -76,8 +79,11 @@ impl RunExecutor<'_> {
                     .member(name)
                     .is_some_and(|member| last_known.has_entry_moved(member))
             };
-            let all =
-                last_known.quorum_read.members.iter().filter(|(name, _)| !has_new_address(name.as_str()));
+            let all = last_known
+                .quorum_read
+                .members
+                .iter()
+                .filter(|(name, _)| !has_new_address(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
             let replaced = last_known
@@ -97,8 +103,12 @@ impl RunExecutor<'_> {
                 .filter(|_| self.draft.cell.inventory().etcd.has_host_access());
             let never_seen_serving = all
                 .filter(|(name, listed)| !last_known.is_process_source_trusted(name, Some(listed)));
-            let never_seen_serving: Vec<_> = never_seen_serving.map(|(name, _)| Value::str(name.as_str())).collect();
-            fields.extend((!never_seen_serving.is_empty()).then(|| ("unshown", Value::list(never_seen_serving))));
+            let never_seen_serving: Vec<_> =
+                never_seen_serving.map(|(name, _)| Value::str(name.as_str())).collect();
+            fields.extend(
+                (!never_seen_serving.is_empty())
+                    .then(|| ("unshown", Value::list(never_seen_serving))),
+            );
         }
         let state = &self.draft.cell.state;
         let began = self
@@ -147,7 +157,8 @@ impl RunExecutor<'_> {
         let recent_states =
             || self.latest_observations().filter_map(|probe| probe.judgement.members.get(name));
         recent_states().any(|member| member.data_replaced_reason.is_some())
-            || (last_known.was_in_foreign_cluster(name) && recent_states().all(|member| member.data.is_none()))
+            || (last_known.was_in_foreign_cluster(name)
+                && recent_states().all(|member| member.data.is_none()))
     }
 
     /// Adds `loss` and `last_seen` to the output of an action that chose a survivor. Only the cell knows them.

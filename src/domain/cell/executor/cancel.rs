@@ -45,7 +45,9 @@ const PREEMPTED_MESSAGE: &str = "A more urgent incident in this cluster takes pr
 fn may_have_made_changes(run: &Run) -> bool {
     let changed = |step_run: &StepRun| match &step_run.status {
         StepStatus::Done { changed, .. } => *changed,
-        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => step_run.started,
+        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
+            step_run.started
+        }
         StepStatus::Skipped | StepStatus::Disproved => false,
     };
     run.non_notification_steps().any(changed)
@@ -91,7 +93,8 @@ impl Cell {
             return format!("{name} is past its point of no return, so it continues.");
         }
         let is_kubernetes_repair = self.subject_of_run(run).about.is_repaired_through_kubernetes();
-        let is_non_destructive = !is_kubernetes_repair && run.plan.destroys == DestructionLevel::Nothing;
+        let is_non_destructive =
+            !is_kubernetes_repair && run.plan.destroys == DestructionLevel::Nothing;
         let continues = if is_kubernetes_repair {
             self.has_called_external_service(run)
         } else {
@@ -121,7 +124,11 @@ impl CellDraft {
                 self.executor(id).cancel_if_recovered_or_preempted();
             }
         }
-        let work = self.cell.state.most_important_open_run().and_then(|run| self.cell.in_flight.runs.get(&run.id));
+        let work = self
+            .cell
+            .state
+            .most_important_open_run()
+            .and_then(|run| self.cell.in_flight.runs.get(&run.id));
         self.cell.probes.cancel_streak = work.map_or(0, |work| work.cancel_streak);
     }
 }
@@ -134,7 +141,8 @@ impl RunExecutor<'_> {
         run: RunId,
         probe: &Observation,
     ) -> bool {
-        let is_untrusted_cluster_serving = probe.evidence.quorum_read.is_some() && probe.judgement.is_unknown();
+        let is_untrusted_cluster_serving =
+            probe.evidence.quorum_read.is_some() && probe.judgement.is_unknown();
         let why = if probe.judgement.is_majority_alive() {
             Some(MAJORITY_RETURNED_MESSAGE)
         } else {
@@ -192,9 +200,10 @@ impl RunExecutor<'_> {
             .last_observation()
             .into_iter()
             .flat_map(|probe| &probe.judgement.members);
-        let member_with_data_back = { members }.find(|(_, state)| state.has_data_reappeared).map(|(name, _)| name.clone());
-        if let Some(name) =
-            member_with_data_back.filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
+        let member_with_data_back =
+            { members }.find(|(_, state)| state.has_data_reappeared).map(|(name, _)| name.clone());
+        if let Some(name) = member_with_data_back
+            .filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
         {
             self.cancel(
                 id,
@@ -217,7 +226,8 @@ impl RunExecutor<'_> {
         let has_recovered = component.has_recovered(&self.draft.cell, None, &run_subject.subject)
             && !self.is_fault_still_confirmed(id, None);
         // A manual run has no incident, so it is never inhibited.
-        let response_name = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        let response_name =
+            incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
         let is_inhibited = response_name.is_some_and(|response| {
             inhibition_reason(&self.draft.cell, response, self.draft.now).is_some()
         });
@@ -326,7 +336,8 @@ impl RunExecutor<'_> {
         self.name_blocked_repair(run, |other| {
             other.priority != RepairPriority::Quorum
                 && (other.priority < own_request.priority.max(RepairPriority::ControlPlane)
-                    || (other.priority == own_request.priority && other.impact < own_request.impact)
+                    || (other.priority == own_request.priority
+                        && other.impact < own_request.impact)
                     || (is_node_repair
                         && other.priority == own_request.priority
                         && own_request.always_asks
@@ -376,8 +387,9 @@ impl RunExecutor<'_> {
         if self.draft.cell.has_called_external_service(run) {
             return None;
         }
-        let is_draining =
-            always_needs_approval && run_subject.about == RepairComponent::Node && run.approval.is_some();
+        let is_draining = always_needs_approval
+            && run_subject.about == RepairComponent::Node
+            && run.approval.is_some();
         let why_drain_must_stop = || {
             self.guard_objections(run, /* omit_accepted */ true).or_else(|| {
                 self.name_blocked_repair(run, |other| other.priority < RepairPriority::Nodes)
@@ -390,7 +402,9 @@ impl RunExecutor<'_> {
     /// in `observe` mode, or the node to remove has recovered. Only a manual run drains a healthy node.
     pub(super) fn why_run_is_unwanted(&self, run: &Run) -> Option<String> {
         let run_subject = self.draft.cell.subject_of_run(run);
-        if !run_subject.about.is_repaired_through_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
+        if !run_subject.about.is_repaired_through_kubernetes()
+            && run.plan.destroys == DestructionLevel::Nothing
+        {
             return None;
         }
         let has_node_recovered = run_subject.about == RepairComponent::Node
@@ -398,8 +412,9 @@ impl RunExecutor<'_> {
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
             && run_subject.component().has_recovered(&self.draft.cell, None, &run_subject.subject)
             && !self.has_node_problem(run);
-        self.why_paused_or_observing(run)
-            .or_else(|| has_node_recovered.then(|| run_subject.component().recovery_message().to_owned()))
+        self.why_paused_or_observing(run).or_else(|| {
+            has_node_recovered.then(|| run_subject.component().recovery_message().to_owned())
+        })
     }
 
     /// Whether the run's node still needs it although it may be ready: the run's response confirms a problem, or the
@@ -414,10 +429,15 @@ impl RunExecutor<'_> {
     }
 
     pub(super) fn why_paused_or_observing(&self, run: &Run) -> Option<String> {
-        let overridden_pause = run.plan.manual_or_scheduled.as_ref().and_then(|settings| settings.overridden_pause.as_ref());
+        let overridden_pause = run
+            .plan
+            .manual_or_scheduled
+            .as_ref()
+            .and_then(|settings| settings.overridden_pause.as_ref());
         let pause = pause_message(&self.draft.cell, self.draft.now, overridden_pause);
         let is_observe_mode = self.draft.cell.inventory().mode == Mode::Observe;
-        pause.or_else(|| is_observe_mode.then(|| "The cluster is now in `observe` mode.".to_owned()))
+        pause
+            .or_else(|| is_observe_mode.then(|| "The cluster is now in `observe` mode.".to_owned()))
     }
 
     /// Cancels a run before its point of no return if its node was deleted or replaced by another with the same name.

@@ -61,7 +61,9 @@ impl RunExecutor<'_> {
         match self.evaluate_require_check(run, at, check, args) {
             None => return false,
             Some(Ok(())) => self.record_unchanged_success(run, at, &Value::map::<&str>([])),
-            Some(Err(failure)) => self.record_failed_attempt(run.id, &at.path, failure, /* failed_before_start */ true),
+            Some(Err(failure)) => self.record_failed_attempt(
+                run.id, &at.path, failure, /* failed_before_start */ true,
+            ),
         }
         true
     }
@@ -128,7 +130,9 @@ impl RunExecutor<'_> {
                 Err(UnmetCheck::Unreadable(failure)) => {
                     Err(Failure::new(failure.kind, failure.message))
                 }
-                Err(UnmetCheck::Unknown(why)) if now.since(evaluation.waiting.timeout_from) >= timeout => {
+                Err(UnmetCheck::Unknown(why))
+                    if now.since(evaluation.waiting.timeout_from) >= timeout =>
+                {
                     Err(Failure::new(ErrorKind::RefusedByGuard, why))
                 }
                 Err(UnmetCheck::Unknown(_)) => {
@@ -179,7 +183,9 @@ impl RunExecutor<'_> {
         let (action, timeout) = spec.map_or(("", CHECK_TIMEOUT), |spec| (spec.name, spec.timeout));
         let mut call = Call::new(action, args, run.id, self.draft.now);
         self.add_force_new_cluster_arg(&mut call);
-        call.args.extend(run.built_cluster_id.map(|id| ("built".to_owned(), Value::str(id.to_string()))));
+        call.args.extend(
+            run.built_cluster_id.map(|id| ("built".to_owned(), Value::str(id.to_string()))),
+        );
         let place = CallSite::Reading(format!("{path}: {read:?}"), self.draft.now);
         let key = CallKey { run: run.id, place: place.clone() };
         let phase = CallPhase::Act(Value::map::<&str>([]));

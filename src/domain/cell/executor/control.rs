@@ -95,8 +95,8 @@ impl RunExecutor<'_> {
 
     fn expand_loop(&mut self, run: &Run, at: &LocatedStep<'_>, items: &Expr) -> MadeProgress {
         let wait = (WaitKey::At(CallSite::Step(at.path.clone())), at.step.timeout);
-        let Some(found) =
-            self.evaluate_until_known(run, at, wait, items.source(), |bindings| items.eval(bindings))
+        let Some(found) = self
+            .evaluate_until_known(run, at, wait, items.source(), |bindings| items.eval(bindings))
         else {
             return false;
         };
@@ -220,7 +220,10 @@ impl RunExecutor<'_> {
         match probe.map(|probe| &probe.judgement) {
             Some(judgement) if judgement.is_unknown() => format!(" ({})", judgement.reason),
             Some(judgement) if judgement.voters.is_empty() && judgement.lacks_quorum() => {
-                format!(" (the cluster has no quorum, so its voters are unknown: {})", judgement.reason)
+                format!(
+                    " (the cluster has no quorum, so its voters are unknown: {})",
+                    judgement.reason
+                )
             }
             Some(_) | None => String::new(),
         }
@@ -362,7 +365,8 @@ impl RunExecutor<'_> {
             }
             Ok(false) => {
                 is_false = true;
-                (waiting.true_since, waiting.why_unmet) = (None, CONDITION_FALSE_MESSAGE.to_owned());
+                (waiting.true_since, waiting.why_unmet) =
+                    (None, CONDITION_FALSE_MESSAGE.to_owned());
             }
             Err(EvalError::Reply { message, .. }) => {
                 self.work.waits.remove(wait);
@@ -406,8 +410,11 @@ impl ConditionWaitState {
 }
 
 fn timeout_failure(timeout: Duration, reason: &str, why_unmet: &str) -> Failure {
-    let detail =
-        if why_unmet == CONDITION_FALSE_MESSAGE { String::new() } else { format!(" ({why_unmet})") };
+    let detail = if why_unmet == CONDITION_FALSE_MESSAGE {
+        String::new()
+    } else {
+        format!(" ({why_unmet})")
+    };
     Failure::new(
         ErrorKind::Timeout,
         format!("timed out after {}: {reason}{detail}", format_duration(timeout)),
@@ -429,7 +436,8 @@ fn ordered_loop_items(value: &Value, plan: &Plan) -> Result<Vec<Arc<str>>, Strin
     if items.len() > LOOP_ITEMS_MAX {
         return Err(format!("has {} items, more than {LOOP_ITEMS_MAX}", items.len()));
     }
-    let inventory_position = |item: &Arc<str>| plan.members.iter().position(|name| name.as_str() == &**item);
+    let inventory_position =
+        |item: &Arc<str>| plan.members.iter().position(|name| name.as_str() == &**item);
     items.sort_by_key(|item| inventory_position(item).unwrap_or(usize::MAX));
     Ok(items)
 }

@@ -70,7 +70,10 @@ impl InFlightRunWork {
     /// The call in flight at `place`. A call that was prepared before an interruption is dropped.
     pub(super) fn call_at(&mut self, place: &CallSite) -> Option<InFlightCall> {
         let has_finished_reading = !matches!(self.calls.get(place), Some(InFlightCall::Reading(_)));
-        if has_finished_reading && self.outdated.remove(place) && self.calls.get(place)?.is_not_started() {
+        if has_finished_reading
+            && self.outdated.remove(place)
+            && self.calls.get(place)?.is_not_started()
+        {
             self.calls.remove(place);
         }
         self.calls.get(place).cloned()

@@ -19,7 +19,9 @@ impl RunExecutor<'_> {
         place: &CallSite,
         failure: Failure,
     ) -> Failure {
-        let only_affects_notifications = self.stored_call(run, place).is_some_and(|(traits, _)| traits.only_affects_notifications);
+        let only_affects_notifications = self
+            .stored_call(run, place)
+            .is_some_and(|(traits, _)| traits.only_affects_notifications);
         Failure { still_running: failure.still_running && !only_affects_notifications, ..failure }
     }
 
@@ -34,7 +36,8 @@ impl RunExecutor<'_> {
         let may_trigger_response =
             |name: &Value| name.as_str().is_none_or(|name| setup.rules.may_match_alert_name(name));
         let names = call.args.get("alerts").and_then(Value::as_list).unwrap_or_default();
-        let (spared, rest): (Vec<_>, Vec<_>) = names.iter().cloned().partition(may_trigger_response);
+        let (spared, rest): (Vec<_>, Vec<_>) =
+            names.iter().cloned().partition(may_trigger_response);
         if !spared.is_empty() {
             call.args.insert("alerts".into(), Value::list(rest));
             call.args.insert("spared".into(), Value::list(spared));

@@ -32,14 +32,18 @@ impl RunExecutor<'_> {
         result: Result<CallSuccess, Failure>,
     ) -> Option<Result<CallSuccess, Failure>> {
         let failure = match result {
-            Err(failure) if failure.connection_was_lost => Failure { connection_was_lost: false, ..failure },
+            Err(failure) if failure.connection_was_lost => {
+                Failure { connection_was_lost: false, ..failure }
+            }
             result => return Some(result),
         };
         let (CallSite::Step(step), Some(run)) = (place, self.draft.cell.state.runs.get(&id)) else {
             return Some(Err(failure));
         };
-        let has_attempts_left =
-            run.steps.get(step).is_some_and(|step_run| step_run.attempts <= CONNECTION_LOSS_ATTEMPTS_MAX);
+        let has_attempts_left = run
+            .steps
+            .get(step)
+            .is_some_and(|step_run| step_run.attempts <= CONNECTION_LOSS_ATTEMPTS_MAX);
         if !has_attempts_left || (failure.still_running && !run.repeats_automatically(step)) {
             return Some(Err(failure));
         }
@@ -58,10 +62,10 @@ impl RunExecutor<'_> {
     /// anything, the run has not passed that point and can still roll back.
     pub(super) fn record_refusal_or_failure(&mut self, id: RunId, step: &Path, failure: Failure) {
         let run = self.draft.cell.state.runs.get(&id).filter(|run| run.unwind.is_none());
-        let is_irreversible =
-            |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.has_no_rollback);
+        let is_irreversible = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.has_no_rollback);
         let is_at_point_of_no_return = run.is_some_and(|run| {
-            run.point_of_no_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_irreversible)
+            run.point_of_no_return.as_ref() == Some(step)
+                && run.plan.step(step).is_some_and(is_irreversible)
         });
         let is_refused = failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard;
         // A controller or an API server that turns the first request down has changed nothing either.
@@ -79,7 +83,8 @@ impl RunExecutor<'_> {
             self.end_attestation_of_live_member(id, step, &failure.message);
         }
         if !(is_first_request_rejected || (is_at_point_of_no_return && is_refused)) {
-            return self.record_failed_attempt(id, step, failure, /* failed_before_start */ false);
+            return self
+                .record_failed_attempt(id, step, failure, /* failed_before_start */ false);
         }
         let (step, finding) = (step.clone(), failure.message.clone());
         self.record_run_event(id, RunEvent::StepDisproved { step: step.clone(), finding });
@@ -92,7 +97,8 @@ impl RunExecutor<'_> {
         let Some((traits, call)) = self.stored_call(run, &CallSite::Step(step.clone())) else {
             return;
         };
-        let Some(id) = call.text("id").filter(|_| traits.has_no_rollback).and_then(EtcdId::parse) else {
+        let Some(id) = call.text("id").filter(|_| traits.has_no_rollback).and_then(EtcdId::parse)
+        else {
             return;
         };
         if let Some((member, _)) = self
@@ -113,7 +119,9 @@ impl RunExecutor<'_> {
     /// The deadline for starting a call that is decided now. The time allowed grows whenever the call misses its
     /// deadline, so that a slow disk cannot block the call for ever.
     pub(super) fn call_start_deadline(&self, place: &CallSite) -> Time {
-        self.draft.now.after(READING_AGE_MAX * (self.work.missed_start_deadlines.get(place).unwrap_or(&0) + 1))
+        self.draft.now.after(
+            READING_AGE_MAX * (self.work.missed_start_deadlines.get(place).unwrap_or(&0) + 1),
+        )
     }
 
     /// Treats a long gap between calls of `Cell::step` as an interruption. While a run is working, those calls come

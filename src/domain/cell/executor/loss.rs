@@ -97,7 +97,8 @@ impl RunExecutor<'_> {
         survivor: &Value,
         rebuilt: &Value,
     ) -> Result<LossRecord, String> {
-        let incomplete_output = || "the survivor's or the rebuilt member's output lacks member, id or revision";
+        let incomplete_output =
+            || "the survivor's or the rebuilt member's output lacks member, id or revision";
         let chosen = SurvivorChoice::from_output(survivor).ok_or_else(incomplete_output)?;
         let rebuilt = RebuiltMember::from_output(rebuilt).ok_or_else(incomplete_output)?;
         let record = self.build_loss_record(run, probe, &chosen, vec![rebuilt.id]);
@@ -201,7 +202,9 @@ fn is_data_swapped_in(run: &Run) -> bool {
     let was_moved_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
         |step| matches!(&step.kind, StepKind::Action(call) if moves_data(call) && !call.traits.fences),
     );
-    let finished_cleanup = run.cleanup_entries.iter().filter(|(_, step_run)| is_done(&step_run.status));
-    let mut finished_cleanup = finished_cleanup.filter_map(|(key, _)| find_cleanup_entry(&run.plan, key));
+    let finished_cleanup =
+        run.cleanup_entries.iter().filter(|(_, step_run)| is_done(&step_run.status));
+    let mut finished_cleanup =
+        finished_cleanup.filter_map(|(key, _)| find_cleanup_entry(&run.plan, key));
     was_moved_in && !finished_cleanup.any(|entry| moves_data(&entry.call))
 }

@@ -274,8 +274,11 @@ impl<'d> RunExecutor<'d> {
                     &run_subject.subject,
                 ) && !self.is_fault_still_confirmed(run.id, Some(probe))
             };
-            let is_claimed_by_other_server = |probe: &Observation| self.draft.cell.foreign_claim(probe).is_some();
-            if probe.is_some_and(|probe| has_recovered(&probe) || is_claimed_by_other_server(&probe)) {
+            let is_claimed_by_other_server =
+                |probe: &Observation| self.draft.cell.foreign_claim(probe).is_some();
+            if probe
+                .is_some_and(|probe| has_recovered(&probe) || is_claimed_by_other_server(&probe))
+            {
                 outcome = Outcome::Cancelled;
             }
         }
@@ -299,7 +302,9 @@ impl<'d> RunExecutor<'d> {
     /// Returns whether the run may have called an action whose writes are known to survive a rollback.
     fn note_lasting_changes(&self, id: RunId, message: &mut String) -> bool {
         let run = self.draft.cell.state.runs.get(&id);
-        let Some((step, is_known_to_last)) = run.and_then(|run| self.draft.cell.lasting_change(run)) else {
+        let Some((step, is_known_to_last)) =
+            run.and_then(|run| self.draft.cell.lasting_change(run))
+        else {
             return false;
         };
         let cause = message.trim_end_matches('.');

@@ -45,7 +45,12 @@ impl RunExecutor<'_> {
             let has_majority_or_passes_guards = || {
                 probe.judgement.is_majority_alive()
                     || executor
-                        .recheck_guards(run, probe, Self::chosen_survivor(run).as_ref(), /* skip_approver_guards */ true)
+                        .recheck_guards(
+                            run,
+                            probe,
+                            Self::chosen_survivor(run).as_ref(),
+                            /* skip_approver_guards */ true,
+                        )
                         .is_ok()
             };
             (!probe.judgement.members.values().any(is_inconclusive)
@@ -80,7 +85,8 @@ impl RunExecutor<'_> {
             return None;
         }
         let probe = self.probe_since(run, next.map_or(not_before, |next| next.max(not_before)))?;
-        if !is_cancellable_rebuild(run) || probe.as_ref().is_some_and(|probe| is_acceptable(self, probe))
+        if !is_cancellable_rebuild(run)
+            || probe.as_ref().is_some_and(|probe| is_acceptable(self, probe))
         {
             return Some(probe);
         }

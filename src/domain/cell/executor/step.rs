@@ -186,13 +186,16 @@ impl RunExecutor<'_> {
         call.approved_uids = approved.map(|all| all.iter().map(|(_, uid)| uid.clone()).collect());
         if action.traits.selects_survivor {
             self.add_last_known_state(&mut call);
-        } else if action.traits.has_no_rollback && action.traits.changes == ChangeScope::Membership {
+        } else if action.traits.has_no_rollback && action.traits.changes == ChangeScope::Membership
+        {
             self.add_follower_ids(&mut call);
         }
         let place = CallSite::Step(at.path.clone());
         // On a retry, reuse the target's state as journalled before the first attempt. A new reading would include that
         // attempt's effects.
-        let journalled_before = step_run.filter(|step_run| step_run.started).and_then(|step_run| Value::from_json(&step_run.before));
+        let journalled_before = step_run
+            .filter(|step_run| step_run.started)
+            .and_then(|step_run| Value::from_json(&step_run.before));
         if let Some(before) = journalled_before {
             let ready = InFlightCall::Ready { call, before, since: self.draft.now };
             self.work.calls.insert(place, ready);
@@ -216,10 +219,14 @@ impl RunExecutor<'_> {
                 self.work.calls.insert(place, ready);
             }
             (Err(failure), CallSite::Step(step)) => {
-                self.record_failed_attempt(run, &step, failure, /* failed_before_start */ true);
+                self.record_failed_attempt(
+                    run, &step, failure, /* failed_before_start */ true,
+                );
             }
             (Err(failure), CallSite::Entry(entry)) => {
-                self.record_entry_failure(run, &entry, failure, /* failed_before_start */ true);
+                self.record_entry_failure(
+                    run, &entry, failure, /* failed_before_start */ true,
+                );
             }
             (Err(_), CallSite::Reading(..)) => {}
         }
@@ -271,14 +278,7 @@ impl RunExecutor<'_> {
             CallPhase::Act(before.clone()),
         );
         let (call, timeout) = (call.clone(), at.step.timeout);
-        self.emit_call_effect(ActionCallRequest {
-            key,
-            call,
-            phase,
-            timeout,
-            begin_by,
-            stale_at,
-        });
+        self.emit_call_effect(ActionCallRequest { key, call, phase, timeout, begin_by, stale_at });
         true
     }
 
@@ -335,7 +335,8 @@ impl RunExecutor<'_> {
         result: Result<CallSuccess, Failure>,
     ) {
         let Some(result) = self.retry_if_connection_lost(run, place, result) else { return };
-        let result = result.map_err(|failure| self.clear_still_running_of_notification(run, place, failure));
+        let result =
+            result.map_err(|failure| self.clear_still_running_of_notification(run, place, failure));
         match (place, result) {
             (_, Err(failure))
                 if failure.still_running
@@ -362,7 +363,9 @@ impl RunExecutor<'_> {
             }
             (CallSite::Entry(entry), Ok(done)) => self.record_entry_done(run, entry, &done),
             (CallSite::Entry(entry), Err(failure)) => {
-                self.record_entry_failure(run, entry, failure, /* failed_before_start */ false);
+                self.record_entry_failure(
+                    run, entry, failure, /* failed_before_start */ false,
+                );
             }
             (CallSite::Reading(..), _) => {}
         }
@@ -415,7 +418,8 @@ impl RunExecutor<'_> {
                     Failure::new(ErrorKind::Other, text)
                 };
                 let is_last_attempt = run.unwind.is_some();
-                let event = RunEvent::StepFailed { step: at.path.clone(), failure, last: is_last_attempt };
+                let event =
+                    RunEvent::StepFailed { step: at.path.clone(), failure, last: is_last_attempt };
                 self.record_run_event(run.id, event);
                 true
             }
@@ -427,7 +431,8 @@ impl RunExecutor<'_> {
                 if !self.is_due_else_schedule(next) {
                     return false;
                 }
-                let call = self.make_call(run, action, args_from_json(&step_run.args), Some(step_run));
+                let call =
+                    self.make_call(run, action, args_from_json(&step_run.args), Some(step_run));
                 let before = Value::from_json(&step_run.before).unwrap_or(Value::Null);
                 self.request_call(run.id, place, &call, CallPhase::Probe(before), at.step.timeout);
                 false
@@ -488,7 +493,10 @@ impl RunExecutor<'_> {
         self.suspend_wait_timeout(run, &mut waiting);
         waiting.next = now.after(POLL_INTERVAL);
         self.work.waits.insert(wait, waiting.clone());
-        let has_timed_out = run.plan.step(step).is_none_or(|planned| now >= waiting.timeout_from.after(planned.timeout));
+        let has_timed_out = run
+            .plan
+            .step(step)
+            .is_none_or(|planned| now >= waiting.timeout_from.after(planned.timeout));
         has_timed_out.then(|| RunEvent::StepDoubted { step: step.clone(), why })
     }
 

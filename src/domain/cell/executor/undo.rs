@@ -52,7 +52,8 @@ impl RunExecutor<'_> {
             }
             None => {}
         }
-        if !run.cleanup_entries.contains_key(&key) && self.draft.cell.keeps_cordon(run, &key.step, key.list)
+        if !run.cleanup_entries.contains_key(&key)
+            && self.draft.cell.keeps_cordon(run, &key.step, key.list)
         {
             let why = "the node stays cordoned until it is healthy".to_owned();
             self.record_run_event(run.id, RunEvent::EntrySkipped { entry: key, why });
@@ -60,7 +61,8 @@ impl RunExecutor<'_> {
         }
         let self_value = entry_self_value(run, at);
         if let Some(when) = &entry.when {
-            match self.evaluate_entry_condition(run, at, &place, (when, &self_value), entry.timeout) {
+            match self.evaluate_entry_condition(run, at, &place, (when, &self_value), entry.timeout)
+            {
                 None => return false,
                 Some(Ok(true)) => {}
                 Some(Ok(false)) => {
@@ -194,7 +196,8 @@ impl RunExecutor<'_> {
             InterruptedCallStatus::NotDone { finding: why }
             | InterruptedCallStatus::Unknown(why) => {
                 let run_state = self.draft.cell.state.runs.get(&run);
-                let Some(entry) = run_state.and_then(|run| find_cleanup_entry(&run.plan, key)) else {
+                let Some(entry) = run_state.and_then(|run| find_cleanup_entry(&run.plan, key))
+                else {
                     return;
                 };
                 if entry.when.is_some() {
@@ -231,18 +234,25 @@ impl RunExecutor<'_> {
             );
             return;
         }
-        let next_attempt = run_state.cleanup_entries.get(key).map_or(1, StepRun::next_attempt_number);
+        let next_attempt =
+            run_state.cleanup_entries.get(key).map_or(1, StepRun::next_attempt_number);
         let attempts = if failed_before_start { next_attempt } else { next_attempt - 1 };
         // A booting host may answer the read and then refuse the action.
         let was_refused =
             failure.kind == ErrorKind::Unavailable && entry.call.traits.on_resume != OnResume::Park;
-        let is_target_unavailable = if failed_before_start { failure.may_be_transient() } else { was_refused };
+        let is_target_unavailable =
+            if failed_before_start { failure.may_be_transient() } else { was_refused };
         let may_wait_for_host = is_target_unavailable && !entry.call.traits.stateless;
         let has_used_up_retries = entry.retry.is_final_attempt(attempts, &failure);
         let is_abandoned_or_attested = run_state.unwind.as_ref().is_some_and(Unwind::is_abandoned)
             || self.draft.cell.is_attested_since_step(run_state, key, self.draft.now);
-        let attempts_max = if is_abandoned_or_attested { ABANDONED_ATTEMPTS_MAX } else { UNREACHABLE_ATTEMPTS_MAX };
-        let is_last_attempt = has_used_up_retries && !(may_wait_for_host && attempts < attempts_max);
+        let attempts_max = if is_abandoned_or_attested {
+            ABANDONED_ATTEMPTS_MAX
+        } else {
+            UNREACHABLE_ATTEMPTS_MAX
+        };
+        let is_last_attempt =
+            has_used_up_retries && !(may_wait_for_host && attempts < attempts_max);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last: is_last_attempt };
         self.record_run_event(run, event);
     }
@@ -250,12 +260,13 @@ impl RunExecutor<'_> {
     /// Records that a cleanup entry cannot be evaluated and needs an operator. An entry that only sends a note or
     /// changes a silence is skipped instead.
     fn record_entry_in_doubt(&mut self, run: &Run, key: EntryKey, why: String) {
-        let event =
-            if find_cleanup_entry(&run.plan, &key).is_some_and(|it| it.call.traits.only_affects_notifications) {
-                RunEvent::EntrySkipped { entry: key, why }
-            } else {
-                RunEvent::EntryDoubted { entry: key, why }
-            };
+        let event = if find_cleanup_entry(&run.plan, &key)
+            .is_some_and(|it| it.call.traits.only_affects_notifications)
+        {
+            RunEvent::EntrySkipped { entry: key, why }
+        } else {
+            RunEvent::EntryDoubted { entry: key, why }
+        };
         self.record_run_event(run.id, event);
     }
 }

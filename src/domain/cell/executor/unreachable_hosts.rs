@@ -46,18 +46,21 @@ impl Cell {
         let mut unreachable = hosts.iter().filter(|(_, host)| !host.reachable).peekable();
         unreachable.peek()?;
         let has_failed_past_no_return = |step_run: &StepRun| {
-            step_run.order > no_return_order && matches!(step_run.status, StepStatus::Failed { last: true, .. })
+            step_run.order > no_return_order
+                && matches!(step_run.status, StepStatus::Failed { last: true, .. })
         };
         if run.steps.values().any(has_failed_past_no_return) {
             return None; // The run has already waited for it, and continues without it.
         }
         let started = run.steps.iter().filter(|(_, step_run)| step_run.started);
-        let members =
-            started.filter_map(|(path, step_run)| run.plan.step(path)?.kind.target_member(&step_run.args));
+        let members = started
+            .filter_map(|(path, step_run)| run.plan.step(path)?.kind.target_member(&step_run.args));
         let members: BTreeSet<&str> = members.collect();
         let inventory_members = &self.inventory().etcd.members;
         let has_worked_on = |host: &HostName| {
-            inventory_members.iter().any(|one| one.host == *host && members.contains(one.name.as_str()))
+            inventory_members
+                .iter()
+                .any(|one| one.host == *host && members.contains(one.name.as_str()))
         };
         unreachable.map(|(host, _)| host).find(|host| has_worked_on(host))
     }
@@ -162,8 +165,11 @@ impl RunExecutor<'_> {
         failure: &Failure,
         failed_before_start: bool,
     ) -> bool {
-        let since =
-            run.steps.get(step).and_then(|step_run| step_run.transient_since).unwrap_or(self.draft.now);
+        let since = run
+            .steps
+            .get(step)
+            .and_then(|step_run| step_run.transient_since)
+            .unwrap_or(self.draft.now);
         let is_repeatable = matches!(run.plan.step(step).map(|step| &step.kind),
             Some(StepKind::Action(call)) if call.traits.on_resume != OnResume::Park);
         let is_host_unavailable = if failed_before_start {
@@ -184,9 +190,11 @@ impl RunExecutor<'_> {
     pub(super) fn next_retry_time(run: &Run, at: &LocatedStep<'_>, not_before: Time) -> Time {
         let step_run = run.steps.get(&at.path);
         let waiting_for_host = step_run.filter(|step_run| {
-            step_run.transient_since.is_some() && step_run.next_attempt_number() > at.step.retry.attempts
+            step_run.transient_since.is_some()
+                && step_run.next_attempt_number() > at.step.retry.attempts
         });
-        waiting_for_host.map_or(not_before, |step_run| not_before.max(step_run.at.after(HOST_RETRY_INTERVAL)))
+        waiting_for_host
+            .map_or(not_before, |step_run| not_before.max(step_run.at.after(HOST_RETRY_INTERVAL)))
     }
 
     /// Whether quorate can wait for an unreachable host and then check a failed call's outcome itself, without an
@@ -207,8 +215,11 @@ impl RunExecutor<'_> {
             let host = self.draft.cell.last_observation()?.evidence.hosts.get(&member?.host)?;
             Some(!host.reachable)
         };
-        let is_host_unavailable = failure.kind == ErrorKind::Unavailable || is_host_unreachable() == Some(true);
-        run_state.point_of_no_return.is_some() && is_host_unavailable && traits.on_resume != OnResume::Park
+        let is_host_unavailable =
+            failure.kind == ErrorKind::Unavailable || is_host_unreachable() == Some(true);
+        run_state.point_of_no_return.is_some()
+            && is_host_unavailable
+            && traits.on_resume != OnResume::Park
     }
 
     /// Whether the cluster has lost its quorum and this run cannot restore it. Only a rebuild can, and not if a voter
@@ -230,7 +241,9 @@ impl RunExecutor<'_> {
                 .attested
                 .get(voter)
                 .filter(|attestation| attestation.is_valid_at(self.draft.now));
-            attestation.zip(no_return_step).is_some_and(|(attestation, no_return_step)| attestation.at > no_return_step.at)
+            attestation
+                .zip(no_return_step)
+                .is_some_and(|(attestation, no_return_step)| attestation.at > no_return_step.at)
         };
         !judgement.voters_current && judgement.voters.iter().any(is_attested_since_no_return)
     }

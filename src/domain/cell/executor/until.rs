@@ -62,7 +62,8 @@ impl RunExecutor<'_> {
         }
         let attempt = run.steps.get(path).map_or(1, |step_run| step_run.next_attempt_number() - 1);
         let run_timeout = self.run_timeout_failure(run);
-        let is_last_attempt = attempt >= step.retry.attempts || run_timeout.is_some() || run.unwind.is_some();
+        let is_last_attempt =
+            attempt >= step.retry.attempts || run_timeout.is_some() || run.unwind.is_some();
         let mut message = describe_unmet(until, result.err().as_ref(), attempt, &variables);
         if let Some(timeout) = run_timeout {
             message = format!("{message} {}", timeout.message);
@@ -84,8 +85,10 @@ fn describe_unmet(
     attempts: u32,
     variables: &Bindings,
 ) -> String {
-    let playbook_message = until.message.as_ref().and_then(|message| message.fill(variables).ok()?.to_text());
-    let playbook_message = playbook_message.map(|message| text::sentence(&text::truncate(&message, MESSAGE_CHARS_MAX)));
+    let playbook_message =
+        until.message.as_ref().and_then(|message| message.fill(variables).ok()?.to_text());
+    let playbook_message = playbook_message
+        .map(|message| text::sentence(&text::truncate(&message, MESSAGE_CHARS_MAX)));
     let cause = error
         .map(|error| format!(": {}", text::truncate(&no_value_reason(error), MESSAGE_CHARS_MAX)));
     let unmet = format!(

@@ -184,7 +184,8 @@ impl RunExecutor<'_> {
             run.plan.locked_hosts().any(|host| self.draft.cell.is_host_reading_carried_over(host))
         });
         if self.draft.cell.inventory().kubernetes.is_none()
-            || (self.draft.cell.last_nodes_observation().is_some_and(is_fresh) && !has_old_host_reading)
+            || (self.draft.cell.last_nodes_observation().is_some_and(is_fresh)
+                && !has_old_host_reading)
         {
             return Some(());
         }
@@ -262,7 +263,8 @@ impl RunExecutor<'_> {
         action: &ActionCall,
     ) -> Option<Result<BTreeMap<String, Value>, Failure>> {
         let is_irreversible = at.step.irreversible || action.traits.has_no_rollback;
-        let step_run = run.steps.get(&at.path).filter(|step_run| step_run.started && is_irreversible);
+        let step_run =
+            run.steps.get(&at.path).filter(|step_run| step_run.started && is_irreversible);
         if let Some(step_run) = step_run {
             return Some(Ok(args_from_json(&step_run.args)));
         }
@@ -270,7 +272,9 @@ impl RunExecutor<'_> {
         let filled = filled.map_err(|error| self.explain_eval_error(&error));
         let checked = filled.and_then(|mut args| {
             // A message that is only `${…}` has the type of its value, but is meant as text.
-            if let Some(text) = args.get_mut("text").filter(|_| action.traits.only_affects_notifications) {
+            if let Some(text) =
+                args.get_mut("text").filter(|_| action.traits.only_affects_notifications)
+            {
                 *text = text.to_display_text().map_or(Value::Null, Value::str);
             }
             arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)

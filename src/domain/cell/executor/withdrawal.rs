@@ -53,7 +53,11 @@ fn is_withdrawable(run: &Run) -> bool {
 impl Cell {
     /// Describes the pause, if it would cancel the run once that is approved.
     fn pause_that_withdraws(&self, run: &Run, now: Time) -> Option<String> {
-        let overridden_pause = run.plan.manual_or_scheduled.as_ref().and_then(|settings| settings.overridden_pause.as_ref());
+        let overridden_pause = run
+            .plan
+            .manual_or_scheduled
+            .as_ref()
+            .and_then(|settings| settings.overridden_pause.as_ref());
         let pause = pause_message(self, now, overridden_pause).filter(|_| is_withdrawable(run))?;
         let continues = if self.subject_of_run(run).about.is_repaired_through_kubernetes() {
             self.has_called_external_service(run)

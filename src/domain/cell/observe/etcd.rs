@@ -160,7 +160,8 @@ impl Observer<'_> {
             let was_queried = probes.prometheus_revision.is_some_and(|(cutoff, _)| cutoff == until);
             (!was_queried).then_some((from, until))
         });
-        let check_tools = (has_open_incident || has_waiters) && self.draft.cell.setup.cluster.has_etcd();
+        let check_tools =
+            (has_open_incident || has_waiters) && self.draft.cell.setup.cluster.has_etcd();
         probes.probe_requested_at = Some(now);
         let hashes = self.request_due_hashes();
         self.draft.effects.push(Effect::Look(EtcdProbeRequest {
@@ -215,7 +216,8 @@ impl Observer<'_> {
             return;
         }
         let probes = &self.draft.cell.probes;
-        let (can_probe, can_fetch_alerts) = (probes.probe_requested_at.is_none(), !probes.is_fetching_alerts);
+        let (can_probe, can_fetch_alerts) =
+            (probes.probe_requested_at.is_none(), !probes.is_fetching_alerts);
         let (probe_due, alert_fetch_due) = (probes.probe_due, self.next_alert_fetch_time());
         if can_probe {
             self.draft.wake_at(probe_due);
@@ -278,9 +280,11 @@ impl Observer<'_> {
         probes.last_error = None;
         let write_cutoff_at =
             probes.last_known.as_ref().and_then(|stored| Some(stored.write_cutoff.as_ref()?.at));
-        probes.prometheus_revision = write_cutoff_at.zip(result.prometheus_max).or(probes.prometheus_revision);
+        probes.prometheus_revision =
+            write_cutoff_at.zip(result.prometheus_max).or(probes.prometheus_revision);
         probes.tools = result.tools.clone().or(probes.tools.take());
-        let previous_revision = probes.last_known.as_ref().map(|stored| stored.quorum_read.revision);
+        let previous_revision =
+            probes.last_known.as_ref().map(|stored| stored.quorum_read.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
             self.check_for_lost_writes(&probe);
             self.update_doubts(&probe);
@@ -326,7 +330,8 @@ impl Observer<'_> {
         let text = "Probes of this cluster are queued for so long that the grace period may never complete. Too many \
              clusters with open incidents are unresponsive. Raise quorate's hard limit on open files, and \
              `watch.concurrent`.";
-        (began.since(requested_at.max(opened)) > self.smallest_max_gap(/* for_node_probes */ false)? / 2)
+        (began.since(requested_at.max(opened))
+            > self.smallest_max_gap(/* for_node_probes */ false)? / 2)
             .then(|| Warning { kind: WarningKind::Unread, text: text.into() })
     }
 
@@ -480,7 +485,9 @@ impl Observer<'_> {
         let probes = &mut self.draft.cell.probes;
         probes.last_known = Some(stored.clone());
         if has_changed
-            || probes.stored_at.is_none_or(|written_at| stored.at.since(written_at) >= STATE_PERSIST_INTERVAL)
+            || probes
+                .stored_at
+                .is_none_or(|written_at| stored.at.since(written_at) >= STATE_PERSIST_INTERVAL)
         {
             probes.stored_at = Some(stored.at);
             self.draft.last_known = Some(stored);
@@ -493,10 +500,17 @@ impl Observer<'_> {
         let (id, state) = (stored.epoch.cluster_id, &self.draft.cell.state);
         // Count only runs that started after the previous read. An earlier run assessed its loss against a different
         // state than `old`.
-        let rebuild_runs =
-            || state.runs.values().filter(|run| run.built_cluster_id == Some(id) && old.at < run.started_at);
-        let is_rebuilt =
-            if old.epoch.cluster_id == id { stored.is_rebuilt } else { rebuild_runs().next().is_some() };
+        let rebuild_runs = || {
+            state
+                .runs
+                .values()
+                .filter(|run| run.built_cluster_id == Some(id) && old.at < run.started_at)
+        };
+        let is_rebuilt = if old.epoch.cluster_id == id {
+            stored.is_rebuilt
+        } else {
+            rebuild_runs().next().is_some()
+        };
         let given_up = old.given_up_members_after(&stored.quorum_read, |name, member| {
             let attestation = state
                 .attested
@@ -516,7 +530,9 @@ impl Observer<'_> {
     pub(in crate::cell) fn mark_downtime(&mut self) {
         let Some(stored) = &self.draft.cell.probes.last_known else { return };
         let have_writes_ended = stored.write_cutoff.as_ref().is_some_and(|end| end.is_final);
-        if (self.draft.cell.skew < 0 || stored.observation_gaps.is_ahead_of_wall_clock) && !have_writes_ended {
+        if (self.draft.cell.skew < 0 || stored.observation_gaps.is_ahead_of_wall_clock)
+            && !have_writes_ended
+        {
             self.mark_observation_gap();
         }
     }
@@ -558,20 +574,25 @@ impl Observer<'_> {
         let Some(last_known) = last_known else { return };
         let own_id = last_known.epoch.cluster_id;
         let cluster_ids = evidence.members.iter();
-        let cluster_ids =
-            cluster_ids.filter_map(|(name, readings)| Some((name, readings.client.value()?.cluster_id)));
+        let cluster_ids = cluster_ids
+            .filter_map(|(name, readings)| Some((name, readings.client.value()?.cluster_id)));
         let foreign = cluster_ids.filter(|(_, found)| *found != own_id);
         let foreign = foreign.map(|(name, found)| (name.clone(), found)).collect();
         let before = std::mem::replace(&mut self.draft.cell.probes.foreign, foreign);
         // Report that a member belongs to the replaced cluster only while the new cluster has a leader, because that
         // report advises stopping the member. During an election, the report is postponed.
-        let has_leader = evidence.quorum_read.as_ref().is_some_and(|quorum_read| quorum_read.cluster_id == own_id);
+        let has_leader = evidence
+            .quorum_read
+            .as_ref()
+            .is_some_and(|quorum_read| quorum_read.cluster_id == own_id);
         let ProbeState { foreign, reported_as_replaced: reported, .. } =
             &mut self.draft.cell.probes;
         reported.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
             let is_in_replaced_cluster = has_leader && last_known.rebuilt_from() == Some(*found);
-            if (is_in_replaced_cluster && reported.insert(member.clone())) || before.get(member) != Some(found) {
+            if (is_in_replaced_cluster && reported.insert(member.clone()))
+                || before.get(member) != Some(found)
+            {
                 let (member, found) = (member.clone(), *found);
                 self.draft.telemetry.push(TelemetryEvent::Foreign {
                     member,

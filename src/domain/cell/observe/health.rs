@@ -107,7 +107,10 @@ impl Cell {
         };
         let resolved = self.state.health.keys().filter(is_resolved);
         unhealthy
-            .chain(resolved.map(|part| ComponentHealthChange { component: part.clone(), unhealthy: None }))
+            .chain(
+                resolved
+                    .map(|part| ComponentHealthChange { component: part.clone(), unhealthy: None }),
+            )
             .collect()
     }
 }

@@ -32,15 +32,18 @@ impl Observer<'_> {
     pub(super) fn request_due_hashes(&mut self) -> Option<HashRequest> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let last_known = cell.probes.last_known.as_deref();
-        let checkpoint = last_known.and_then(|last_known| Some(last_known.checkpoint.as_ref()?.hash.revision));
+        let checkpoint =
+            last_known.and_then(|last_known| Some(last_known.checkpoint.as_ref()?.hash.revision));
         let revision = last_known.map_or(0, |last_known| last_known.quorum_read.revision);
         let probe = cell.last_observation().filter(|probe| probe.evidence.quorum_read.is_some());
-        let is_due = probe.zip(cell.probes.last_hash_request).is_none_or(|(probe, (at, hashed_revision))| {
-            checkpoint != Some(revision)
-                && (now.since(at) >= hash_interval(probe)
-                    || revision / 2 > hashed_revision
-                    || cell.state.routines.values().any(|last| last.ended_at > at))
-        });
+        let is_due = probe.zip(cell.probes.last_hash_request).is_none_or(
+            |(probe, (at, hashed_revision))| {
+                checkpoint != Some(revision)
+                    && (now.since(at) >= hash_interval(probe)
+                        || revision / 2 > hashed_revision
+                        || cell.state.routines.values().any(|last| last.ended_at > at))
+            },
+        );
         is_due.then(|| {
             self.draft.cell.probes.last_hash_request = Some((now, revision));
             HashRequest { checkpoint }
@@ -66,7 +69,8 @@ impl Observer<'_> {
         if context.doubts.is_empty() || context.rebuilt_cluster_id == Some(read.cluster_id) {
             return;
         }
-        let attested = last_known.filter(|last_known| last_known.are_all_voters_attested(context.attested, now));
+        let attested = last_known
+            .filter(|last_known| last_known.are_all_voters_attested(context.attested, now));
         match attested.and(context.attested.values().max_by_key(|it| it.at)) {
             Some(last) => {
                 let attribution = Attribution { by: last.by.clone(), reason: last.reason.clone() };
@@ -94,12 +98,18 @@ impl Observer<'_> {
             let is_copy = member.voter
                 && !member.quiesced
                 && member.data_replaced_reason.is_none()
-                && data.revision_bounds.is_some_and(|(least, _)| least == last_known.quorum_read.revision)
+                && data
+                    .revision_bounds
+                    .is_some_and(|(least, _)| least == last_known.quorum_read.revision)
                 && last_known.has_same_wal(&probe.evidence, name) == Some(false);
             Some((name.clone(), data.wal_identity.as_ref().filter(|_| is_copy)?.clone()))
         });
         let copies: Vec<_> = copies.collect();
-        let starts_members = || collect_action_calls(&run.plan.steps).iter().any(|it| it.traits.returns_member_to_service);
+        let starts_members = || {
+            collect_action_calls(&run.plan.steps)
+                .iter()
+                .any(|it| it.traits.returns_member_to_service)
+        };
         if !copies.is_empty() && starts_members() {
             for (name, wal_mark) in copies {
                 Arc::make_mut(last_known).wal_identities.insert(name, wal_mark);

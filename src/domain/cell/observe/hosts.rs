@@ -133,7 +133,8 @@ impl Cell {
                 self.host_of_subject(subject).into_iter().cloned().collect()
             }
             Some(RepairComponent::Api) => {
-                let control_plane_hosts = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
+                let control_plane_hosts =
+                    self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
                 control_plane_hosts.map(|(name, _)| name.clone()).collect()
             }
             Some(RepairComponent::Etcd | RepairComponent::Network | RepairComponent::Custom)

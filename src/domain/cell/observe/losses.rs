@@ -53,9 +53,12 @@ impl Observer<'_> {
             .as_ref()
             .zip(owner)
             .is_some_and(|(last_known, owner)| last_known.given_up.contains(&owner));
-        let survivor_term = cell.state.rebuild_losses().next_back().and_then(|loss| loss.retained_term);
+        let survivor_term =
+            cell.state.rebuild_losses().next_back().and_then(|loss| loss.retained_term);
         let has_later_term = survivor_term.is_some_and(|term| wal["term"].as_u64() > Some(term));
-        if let Some(member) = cell.inventory().member(member).filter(|_| is_from_replaced_cluster && has_later_term) {
+        if let Some(member) =
+            cell.inventory().member(member).filter(|_| is_from_replaced_cluster && has_later_term)
+        {
             self.record_old_majority_loss([format!("{}:{path}", member.host)].into());
         }
     }
@@ -91,10 +94,14 @@ impl Observer<'_> {
     pub(super) fn check_for_lost_writes(&mut self, probe: &Observation) {
         let cell = &self.draft.cell;
         let read = probe.evidence.quorum_read.as_ref();
-        let (Some(last_known), Some(current_read)) = (cell.probes.last_known.as_deref(), read) else { return };
+        let (Some(last_known), Some(current_read)) = (cell.probes.last_known.as_deref(), read)
+        else {
+            return;
+        };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
-        let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built_cluster_id.is_some());
+        let is_rebuilt =
+            cell.state.control_plane_run().is_some_and(|run| run.built_cluster_id.is_some());
         let is_recorded = cell.state.losses.values().any(|loss| loss.at >= last_known.at);
         if current_read.cluster_id != last_known.quorum_read.cluster_id
             || is_rebuilt
@@ -140,7 +147,11 @@ impl Observer<'_> {
     ) -> LossId {
         let id = LossId(self.draft.cell.ids.next_id(self.draft.now));
         let cell = &self.draft.cell;
-        let clients = cell.probes.last_known.iter().flat_map(|last_known| last_known.clients.values().flatten());
+        let clients = cell
+            .probes
+            .last_known
+            .iter()
+            .flat_map(|last_known| last_known.clients.values().flatten());
         let loss = Loss {
             lower: u64::try_from(last_old_revision.saturating_sub(first_new_revision)).unwrap_or(0),
             upper: LossUpperBound::Unknown(cause),
@@ -180,7 +191,11 @@ impl Observer<'_> {
 /// Whether most voters lost their data and came back under their old member IDs, and now share a leader with a voter
 /// that still has its data. Their votes may have elected a leader that lacks acknowledged writes. Unlike a mere doubt
 /// about the history, this cannot be undone by stopping them.
-fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, current_read: &QuorumRead) -> bool {
+fn is_survivor_outvoted(
+    probe: &Observation,
+    before: &LastKnownState,
+    current_read: &QuorumRead,
+) -> bool {
     let (mut emptied, mut is_emptied_voting, mut is_survivor_voting) = (0, false, false);
     for (name, voter) in before.quorum_read.voters() {
         let readings = probe.evidence.members.get(name);
@@ -192,7 +207,9 @@ fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, current_re
         let status = readings.and_then(|one| one.client.value());
         let is_voting =
             status.is_some_and(|status| status.member_id == voter.id && status.leader.is_some());
-        if data.state == DataState::Present && data.wal_identity.as_ref().is_none_or(|current| current == known_wal_mark) {
+        if data.state == DataState::Present
+            && data.wal_identity.as_ref().is_none_or(|current| current == known_wal_mark)
+        {
             is_survivor_voting |= is_voting;
         } else if current_read.members.get(name).is_some_and(|listed| listed.id == voter.id) {
             emptied += 1;

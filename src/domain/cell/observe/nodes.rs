@@ -148,7 +148,8 @@ fn responding_hosts(evidence: &EtcdEvidence) -> BTreeSet<HostName> {
 impl Observer<'_> {
     /// Starts a probe of the API servers and nodes if one is due.
     pub(super) fn start_node_probe(&mut self) {
-        let (now, has_open_incident_or_run) = (self.draft.now, self.draft.cell.has_open_incident_or_run());
+        let (now, has_open_incident_or_run) =
+            (self.draft.now, self.draft.cell.has_open_incident_or_run());
         let probes = &mut self.draft.cell.probes.nodes;
         if self.draft.cell.setup.cluster.kubernetes.is_none()
             || probes.probe_requested_at.is_some()
@@ -159,11 +160,17 @@ impl Observer<'_> {
         let has_api_just_recovered =
             probes.api_recovered_at.is_some_and(|at| now.since(at) < API_RECOVERY_SETTLE_TIME);
         let seen = probes.observation.as_ref();
-        let was_last_probe_slow = seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
+        let was_last_probe_slow =
+            seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
         probes.probe_requested_at = Some(now);
         let hosts = self.draft.cell.hosts_to_probe();
         let pods = self.draft.cell.nodes_needing_pod_list(now);
-        let request = NodeProbeRequest { hosts, pods, list_leases: has_open_incident_or_run || has_api_just_recovered, was_last_probe_slow: was_last_probe_slow };
+        let request = NodeProbeRequest {
+            hosts,
+            pods,
+            list_leases: has_open_incident_or_run || has_api_just_recovered,
+            was_last_probe_slow: was_last_probe_slow,
+        };
         self.draft.effects.push(Effect::LookAtNodes(request));
     }
 
@@ -214,11 +221,14 @@ impl Observer<'_> {
             self.draft.executor(id).cancel_if_node_replaced();
         }
         self.draft.incident_handler().open_alerted_incidents();
-        self.draft.incident_handler().open_probe_triggered_incidents(/* after a node probe */ true);
+        self.draft
+            .incident_handler()
+            .open_probe_triggered_incidents(/* after a node probe */ true);
         self.draft.incident_handler().sample_open_incidents(/* after a node probe */ true);
         let gap = self.smallest_max_gap(/* for_node_probes */ true);
         let probes = &mut self.draft.cell.probes.nodes;
-        probes.due = gap.map_or(probes.due, |gap| probes.due.min(requested_at.after(gap / 2).max(now)));
+        probes.due =
+            gap.map_or(probes.due, |gap| probes.due.min(requested_at.after(gap / 2).max(now)));
     }
 
     fn assess_api_servers(&self, result: &NodeProbeResult) -> Servers {
@@ -235,7 +245,9 @@ impl Observer<'_> {
             !inventory.has_etcd()
                 && isolation::is_only_monitoring_silent(&probe.evidence, inventory)
         };
-        let ignoring_isolation = (isolation.is_some() && probe.is_some_and(can_api_refute_isolation)).then(|| judge(None));
+        let ignoring_isolation = (isolation.is_some()
+            && probe.is_some_and(can_api_refute_isolation))
+        .then(|| judge(None));
         ignoring_isolation.filter(Servers::is_answering).unwrap_or_else(|| judge(isolation))
     }
 

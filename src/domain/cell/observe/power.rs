@@ -201,7 +201,8 @@ impl Observer<'_> {
         // A check that identifies nothing clears a mismatch, but must not erase a known identity.
         let is_mismatch =
             |stored: &PowerMapping| matches!(stored.check, MappingCheck::Mismatched { .. });
-        let is_informative = mapping.check != MappingCheck::Unidentified || stored.is_some_and(is_mismatch);
+        let is_informative =
+            mapping.check != MappingCheck::Unidentified || stored.is_some_and(is_mismatch);
         (is_informative && stored != Some(&mapping)).then_some(mapping)
     }
 }

@@ -57,7 +57,8 @@ impl PreflightState {
             kind: alerts_label,
             text: format!("Only probes can start repairs: {}", one.text),
         });
-        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.kind != alerts_label);
+        let others =
+            self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.kind != alerts_label);
         let gaps: Vec<_> = others.cloned().chain(route).collect();
         self.gaps = (!gaps.is_empty()).then(|| gaps.into());
         self.last = Some((now, Arc::new(checks.as_slice().into())));
@@ -110,16 +111,22 @@ impl Cell {
     }
 
     fn configuration_findings(&self) -> impl Iterator<Item = Finding> {
-        let failed_finding = |capability, text: &str| Finding::new(capability, self.name(), Err(text.to_owned()));
+        let failed_finding =
+            |capability, text: &str| Finding::new(capability, self.name(), Err(text.to_owned()));
         let warnings = self.probes.warnings.iter();
         let findings =
             warnings.filter(|one| matches!(one.kind, WarningKind::Members | WarningKind::Vantage));
         let findings = findings.map(move |one| failed_finding(Capability::Inventory, &one.text));
         let disks = self.probes.warnings.iter().filter(|one| one.kind == WarningKind::DiskSpace);
-        let findings = findings.chain(disks.map(move |one| failed_finding(Capability::Data, &one.text)));
+        let findings =
+            findings.chain(disks.map(move |one| failed_finding(Capability::Data, &one.text)));
         let no_responses = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
-        let no_responses =
-            self.setup.rules.responses.is_empty().then(|| failed_finding(Capability::Rules, no_responses));
+        let no_responses = self
+            .setup
+            .rules
+            .responses
+            .is_empty()
+            .then(|| failed_finding(Capability::Rules, no_responses));
         findings.chain(self.unknown_query_findings()).chain(no_responses)
     }
 
@@ -167,7 +174,8 @@ impl Observer<'_> {
         let is_wanted = !preflight.waiting.is_empty() || (may_run_unrequested && is_due);
         if is_wanted && preflight.requested_at.is_none() {
             preflight.requested_at = Some(now);
-            (preflight.ran_during_incident, preflight.following) = (!may_run_unrequested, following);
+            (preflight.ran_during_incident, preflight.following) =
+                (!may_run_unrequested, following);
             self.draft.effects.push(Effect::Examine(voters_to_clean));
         }
     }

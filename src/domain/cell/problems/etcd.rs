@@ -23,7 +23,8 @@ impl Cell {
             return;
         }
         let (name, probe) = (self.name(), self.last_observation());
-        let cluster_problem = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
+        let cluster_problem =
+            |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
         let quorum = probe.and_then(|probe| self.quorum_problem(probe));
         let quorum = quorum.or_else(|| self.unprobed_problem(now));
         // The known cluster may be lost although another history serves in its place.
@@ -65,7 +66,10 @@ impl Cell {
                 alarm::CORRUPT => (ProblemKind::Corrupt, "a member's data is corrupt"),
                 _ => continue,
             };
-            all.push(cluster_problem(kind, format!("etcd in {name} rejects writes, because {cause}.")));
+            all.push(cluster_problem(
+                kind,
+                format!("etcd in {name} rejects writes, because {cause}."),
+            ));
         }
         if probe.judgement.has_quorum() {
             self.add_member_problems(probe, now, all);
@@ -179,9 +183,14 @@ fn classify_unproven(probe: &Observation) -> ProblemKind {
     let voters = || judgement.voters.iter().filter_map(|name| evidence.members.get(name));
     let statuses = || voters().filter_map(|readings| readings.client.value());
     if statuses().any(|status| status.leader.is_some()) {
-        return if evidence.was_read_rejected { ProblemKind::EtcdUnknown } else { ProblemKind::NotServing };
+        return if evidence.was_read_rejected {
+            ProblemKind::EtcdUnknown
+        } else {
+            ProblemKind::NotServing
+        };
     }
-    let has_leader_metrics = || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
+    let has_leader_metrics =
+        || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
     if has_leader_metrics().any(|has_leader| has_leader) {
         return ProblemKind::EtcdUnknown;
     }

@@ -30,12 +30,15 @@ impl Cell {
             return None;
         }
         let kind = if is_unchecked { ProblemKind::AlertUnchecked } else { ProblemKind::Incident };
-        let is_no_longer_confirmed = streaks.first_sample.is_some() && streaks.confirming.progress().samples == 0;
+        let is_no_longer_confirmed =
+            streaks.first_sample.is_some() && streaks.confirming.progress().samples == 0;
         let summary = self.custom_alert_status(subject).unwrap_or_else(|| {
             let name = self.subject_name(response.about, subject);
             if is_unchecked {
                 format!("quorate cannot check the alerts of {} for {name}.", response.name)
-            } else if let Some((_, playbook)) = incident.open_runs().next().filter(|_| is_no_longer_confirmed) {
+            } else if let Some((_, playbook)) =
+                incident.open_runs().next().filter(|_| is_no_longer_confirmed)
+            {
                 format!("The repair of {name} with {playbook} has not finished yet.")
             } else if is_no_longer_confirmed {
                 format!("{} still has an open incident for {name}.", response.name)
@@ -120,8 +123,9 @@ impl Cell {
             let rules = self.setup.rules.playbooks.get(playbook);
             let overdue_at =
                 history.succeeded_at.map(|at| at.after(every.saturating_mul(OVERDUE_INTERVALS)));
-            let overdue_at =
-                overdue_at.filter(|overdue_at| *overdue_at < now && rules.is_some_and(|it| it.may_be_scheduled()));
+            let overdue_at = overdue_at.filter(|overdue_at| {
+                *overdue_at < now && rules.is_some_and(|it| it.may_be_scheduled())
+            });
             let (since, what) = match (&history.failed_step, overdue_at.zip(history.succeeded_at)) {
                 (_, Some((overdue_at, at))) => {
                     (overdue_at, format!("has not succeeded since {}", text::time(at)))
@@ -181,7 +185,8 @@ impl Cell {
                 summary,
             ));
         }
-        let manual_work = self.state.follow_ups.iter().filter(|one| one.kind == FollowUpKind::Leftovers);
+        let manual_work =
+            self.state.follow_ups.iter().filter(|one| one.kind == FollowUpKind::Leftovers);
         for run in manual_work.filter_map(|follow_up| self.state.runs.get(&follow_up.run)) {
             let summary = format!(
                 "{} in {name} ({}) has left work to finish by hand.",

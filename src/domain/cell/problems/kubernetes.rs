@@ -48,7 +48,8 @@ impl Cell {
             let summary = format!("The nodes of {name} cannot be read: {}", text::sentence(why));
             add(ProblemKind::KubernetesUnknown, None, summary);
         }
-        let nodes = seen.nodes.iter().filter(|_| read_error.is_none()).flat_map(|nodes| &nodes.nodes);
+        let nodes =
+            seen.nodes.iter().filter(|_| read_error.is_none()).flat_map(|nodes| &nodes.nodes);
         all.extend(nodes.filter_map(|(node, state)| self.node_problem(node, state, now)));
         all.extend(self.budget_problem(now).filter(|_| read_error.is_none()));
     }
@@ -89,8 +90,11 @@ impl Cell {
                 )
             }
             NodeVerdict::Excluded if disrupted.is_some() && state.node.cordoned => {
-                let kind =
-                    if is_left_by_finished_run { ProblemKind::NodeOutOfService } else { ProblemKind::NodeDown };
+                let kind = if is_left_by_finished_run {
+                    ProblemKind::NodeOutOfService
+                } else {
+                    ProblemKind::NodeDown
+                };
                 (kind, down_since(), "is not ready, and quorate has cordoned it".into())
             }
             NodeVerdict::Unknown if record().is_some() => (
@@ -98,11 +102,15 @@ impl Cell {
                 down_since(),
                 format!("was down, and has not been seen ready since ({})", state.why),
             ),
-            NodeVerdict::Ready if is_left_by_finished_run && !(state.has_own_cordon && state.needs_repair()) => (
-                ProblemKind::NodeOutOfService,
-                now,
-                "is ready, but quorate has left it out of service".into(),
-            ),
+            NodeVerdict::Ready
+                if is_left_by_finished_run && !(state.has_own_cordon && state.needs_repair()) =>
+            {
+                (
+                    ProblemKind::NodeOutOfService,
+                    now,
+                    "is ready, but quorate has left it out of service".into(),
+                )
+            }
             NodeVerdict::Ready if !state.problems.is_empty() => {
                 let names = text::list(state.problems.iter().map(|problem| &problem.name));
                 (ProblemKind::NodeCondition, now, format!("is ready, but has {names}"))

@@ -159,7 +159,8 @@ impl Problem {
 impl Cell {
     /// Whether the fault that a response repairs is an outage at present.
     pub(in crate::cell) fn is_outage_of(&self, response: &Response, now: Time) -> bool {
-        let is_repaired_by_response = |it: &Problem| it.kind.responses().contains(&response.name.as_str());
+        let is_repaired_by_response =
+            |it: &Problem| it.kind.responses().contains(&response.name.as_str());
         response.impact == Impact::Outage
             || self
                 .observed_problems(now)

@@ -106,7 +106,8 @@ impl IncidentHandler<'_> {
     pub(in crate::cell) fn open_probe_triggered_incidents(&mut self, after_node_probe: bool) {
         if self.draft.cell.setup.cluster.has_probe_trigger() {
             self.open_probe_detected_incidents(|response| {
-                response.follows_triggers && response.about.is_repaired_through_kubernetes() == after_node_probe
+                response.follows_triggers
+                    && response.about.is_repaired_through_kubernetes() == after_node_probe
             });
         }
     }
@@ -116,7 +117,9 @@ impl IncidentHandler<'_> {
         let rules = self.draft.cell.setup.rules.clone();
         let selected = rules.responses.values().filter(|response| is_selected(response));
         for response in selected {
-            for subject in component_for(response.about).candidate_subjects(&self.draft.cell, response) {
+            for subject in
+                component_for(response.about).candidate_subjects(&self.draft.cell, response)
+            {
                 let is_open = self.draft.cell.state.open_incident_for(&subject).is_some();
                 if !is_open
                     && !self.is_at_incident_limit(&subject)
@@ -144,7 +147,8 @@ impl IncidentHandler<'_> {
         }
         let firing_since = self.draft.cell.signals.latest_firing_start(subject);
         let last_closed_at = self.draft.cell.state.last_closed_at(subject);
-        let predates_last_close = last_closed_at.is_some_and(|closed| firing_since.is_none_or(|firing_since| firing_since <= closed));
+        let predates_last_close = last_closed_at
+            .is_some_and(|closed| firing_since.is_none_or(|firing_since| firing_since <= closed));
         let is_unhealthy =
             self.draft.cell.is_response_subject_healthy(&response, subject, self.draft.now)
                 == Some(false);

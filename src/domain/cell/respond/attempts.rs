@@ -28,7 +28,8 @@ impl IncidentHandler<'_> {
     /// Ends a pass down the ladder that is between rungs, because no further rung applies or the incident closes.
     /// Returns whether such a pass was in progress.
     pub(in crate::cell) fn end_ladder_pass(&mut self, id: IncidentId) -> bool {
-        let incident = self.draft.incident(id).filter(|one| one.next_rung > 0 && !one.is_repairing());
+        let incident =
+            self.draft.incident(id).filter(|one| one.next_rung > 0 && !one.is_repairing());
         let last = incident.and_then(|incident| incident.runs.last().cloned());
         let Some((run, _, Some(outcome))) = last else { return false };
         self.write_incident_event(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
@@ -80,15 +81,17 @@ impl IncidentHandler<'_> {
             || run.escalation().is_some()
             || incident.snooze_at(self.draft.now).is_some();
         let continues_ladder = !stops_ladder
-            && response
-                .is_some_and(|one| incident.next_rung < one.ladder.len() && !was_node_busy(one, run))
+            && response.is_some_and(|one| {
+                incident.next_rung < one.ladder.len() && !was_node_busy(one, run)
+            })
             && (has_failed || will_ask_again || (is_optional && run.approval_failure().is_some()));
         let is_last = !continues_ladder && incident.open_runs().all(|(open, _)| open == run.id);
         let subject = incident.subject.clone();
         if !is_last {
             // Unless it was denied, an optional rung is offered again if a guard blocks the next one.
             let is_tried = !is_optional || run.denied.is_some();
-            let streaks = Streaks { earlier_rung_already_tried: is_tried, ..self.draft.cell.streaks_of(id) };
+            let streaks =
+                Streaks { earlier_rung_already_tried: is_tried, ..self.draft.cell.streaks_of(id) };
             self.draft.cell.streaks.insert_mut(id, streaks);
         }
         self.write_incident_event(id, IncidentEvent::RungEnded { run: run.id, outcome, is_last });
@@ -127,7 +130,8 @@ impl IncidentHandler<'_> {
         let attempts = cell.attempts_for((&response, &subject), Some(playbook), self.draft.now);
         let Some(until) = attempts.backoff_until(&response.guards.backoff) else { return };
         let reason = Reason::Backoff;
-        if self.draft.incident(id).is_some_and(|incident| incident.open_ask_or_escalation.is_some()) {
+        if self.draft.incident(id).is_some_and(|incident| incident.open_ask_or_escalation.is_some())
+        {
             let response = subject.response;
             return self.draft.telemetry.push(TelemetryEvent::Skipped { response, reason });
         }

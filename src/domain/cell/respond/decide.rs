@@ -68,7 +68,8 @@ impl IncidentHandler<'_> {
     /// it or records why it waits. `arrived` is the arrival time of the alert that triggered this, if any.
     pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
         let Some(response) = self.response_awaiting_decision(id) else { return };
-        if let Some((open_run, _)) = self.draft.incident(id).and_then(|one| one.open_runs().next()) {
+        if let Some((open_run, _)) = self.draft.incident(id).and_then(|one| one.open_runs().next())
+        {
             return self.decide_beside_request(id, &response, open_run);
         }
         if self.queue_diagnostic(id, &response) {
@@ -111,7 +112,8 @@ impl IncidentHandler<'_> {
         let incident = self.draft.incident(id).filter(|one| {
             one.closed.is_none()
                 && !one.is_diagnosing()
-                && (!one.is_repairing() || self.draft.cell.run_awaiting_approval_without_locks(one).is_some())
+                && (!one.is_repairing()
+                    || self.draft.cell.run_awaiting_approval_without_locks(one).is_some())
         })?;
         self.draft.cell.response(incident.subject.response.as_str()).cloned()
     }
@@ -124,10 +126,9 @@ impl IncidentHandler<'_> {
         scope: &RunScope,
     ) -> bool {
         let Some(response) = self.response_awaiting_decision(id) else { return false };
-        let (has_open_run, has_paged) = self
-            .draft
-            .incident(id)
-            .map_or((false, false), |one| (one.is_repairing(), one.open_ask_or_escalation.is_some()));
+        let (has_open_run, has_paged) = self.draft.incident(id).map_or((false, false), |one| {
+            (one.is_repairing(), one.open_ask_or_escalation.is_some())
+        });
         if !has_open_run && self.dispatch_diagnostic(id, &response) {
             return true;
         }
@@ -171,7 +172,9 @@ impl IncidentHandler<'_> {
         if decision.action == DecisionAction::Run {
             let repair =
                 (!cell.repairs_quorum(response)).then(|| cell.ready_quorum_repair(now)).flatten();
-            let Some(text) = repair.map(preemption::quorum_priority_message) else { return (rung, decision) };
+            let Some(text) = repair.map(preemption::quorum_priority_message) else {
+                return (rung, decision);
+            };
             return (
                 rung,
                 Decision { action: DecisionAction::Skip, reason: Some(Reason::Conflict), text },
@@ -216,7 +219,8 @@ impl IncidentHandler<'_> {
             self.draft.cell.attempts_for((response, &incident.subject), None, self.draft.now);
         let tried = tried.attempts_within(limit.per, self.draft.now);
         decision.reason.is_some_and(Reason::is_playbook_specific)
-            && (!self.draft.cell.streaks_of(id).earlier_rung_already_tried || self.has_worsened(incident, response))
+            && (!self.draft.cell.streaks_of(id).earlier_rung_already_tried
+                || self.has_worsened(incident, response))
             && tried + 1 < limit.max as usize
             && self.earlier_rung_applies(incident, response)
     }
@@ -331,7 +335,8 @@ impl IncidentHandler<'_> {
                 *instance = host.as_str().into();
             }
         }
-        let mut plan = self.draft.cell.plan(playbook, params).map_err(|errors| errors.join("; "))?;
+        let mut plan =
+            self.draft.cell.plan(playbook, params).map_err(|errors| errors.join("; "))?;
         plan.alert = RunAlert::of_incident(&signals, &incident.alert);
         let run_subject = RunSubject::for_response(response, subject.clone());
         plan.scope = self.draft.cell.run_scope(&plan, &run_subject, self.draft.now);

@@ -19,7 +19,7 @@ use crate::{
     run::{
         event::{Outcome, RunEvent, RunRecord},
         plan::Plan,
-        transcript::{truncate_transcript, transcript},
+        transcript::{transcript, truncate_transcript},
     },
 };
 

@@ -57,7 +57,11 @@ pub trait FaultDomain: Debug + Sync {
     fn may_be_down(&self, cell: &Cell) -> bool;
 
     /// Whether a probe justifies a destructive repair. `None` if unknown.
-    fn justifies_destruction(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
+    fn justifies_destruction(
+        &self,
+        probe: Option<&Observation>,
+        destroys: DestructionLevel,
+    ) -> Option<bool>;
 
     /// Whether a run's subject has recovered by itself, according to `probe` or else the last probe.
     fn has_recovered(&self, cell: &Cell, probe: Option<&Observation>, subject: &Subject) -> bool;
@@ -173,7 +177,8 @@ impl FaultDomain for EtcdFaultDomain {
         // A single healthy voter may be the whole cluster, or all that a failed rebuild or join has left. It counts as
         // healthy only if no other member is expected.
         let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
-        let expects_no_other_member = || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
+        let expects_no_other_member =
+            || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
         cell.last_observation()?.judgement.is_fully_healthy(expects_no_other_member)
     }
 
@@ -193,7 +198,11 @@ impl FaultDomain for EtcdFaultDomain {
         cell.last_observation().is_none_or(|probe| probe.judgement.is_quorum_absent_or_unknown())
     }
 
-    fn justifies_destruction(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
+    fn justifies_destruction(
+        &self,
+        probe: Option<&Observation>,
+        destroys: DestructionLevel,
+    ) -> Option<bool> {
         let judgement = &probe?.judgement;
         match destroys {
             // Replacing a member needs a quorum of the others.
@@ -370,7 +379,8 @@ impl FaultDomain for ApiServerFaultDomain {
                 "the node on {host} is cordoned or under maintenance, so its API server is not restarted"
             )
         });
-        let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(not_restarted).collect();
+        let reasons: Vec<String> =
+            [servers.reason.clone()].into_iter().chain(not_restarted).collect();
         (servers.verdict.label().into(), reasons.join("; "))
     }
 }

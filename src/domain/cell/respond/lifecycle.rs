@@ -126,7 +126,8 @@ impl IncidentHandler<'_> {
         if is_grace_complete && incident.confirmed_at.is_none() {
             let event = IncidentEvent::IncidentConfirmed { verdict, text };
             self.write_incident_event(id, event);
-        } else if !is_grace_complete && incident.confirmed_at.is_some() && !incident.is_repairing() {
+        } else if !is_grace_complete && incident.confirmed_at.is_some() && !incident.is_repairing()
+        {
             self.write_incident_event(id, IncidentEvent::IncidentContradicted { verdict });
         }
         let is_in_quarantine = self.update_quarantine(id, response);
@@ -151,8 +152,11 @@ impl IncidentHandler<'_> {
         if !is_healthy && !has_no_alerts_or_probes {
             return false;
         }
-        let outcome =
-            if is_healthy { self.outcome_if_healthy(incident) } else { IncidentOutcome::NotConfirmed };
+        let outcome = if is_healthy {
+            self.outcome_if_healthy(incident)
+        } else {
+            IncidentOutcome::NotConfirmed
+        };
         let outcome = if is_deleted
             && matches!(outcome, IncidentOutcome::RecoveredByItself | IncidentOutcome::NotConfirmed)
         {
@@ -197,7 +201,8 @@ impl IncidentHandler<'_> {
         let is_manual_repair = |run: &Run| {
             let run_subject = cell.subject_of_run(run);
             run.incident.is_none()
-                && (run.built_cluster_id.is_some() || matches!(run.finished, Some((Outcome::Succeeded, ..))))
+                && (run.built_cluster_id.is_some()
+                    || matches!(run.finished, Some((Outcome::Succeeded, ..))))
                 && is_repair(run)
                 && (Some(run_subject.about), &run_subject.subject.labels)
                     == (about, &incident.subject.labels)

@@ -61,18 +61,23 @@ impl IncidentHandler<'_> {
             .health_record(cell)
             .filter(|unhealthy| before.is_none() && unhealthy.current.verdict == verdict);
         // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
-        let health_record = health_record.filter(|_| write_blocked.is_none_or(do_all_voters_follow));
-        let since =
-            health_record.map_or(self.draft.now, |unhealthy| unhealthy.verdict_changed_at.unwrap_or(unhealthy.since));
+        let health_record =
+            health_record.filter(|_| write_blocked.is_none_or(do_all_voters_follow));
+        let since = health_record.map_or(self.draft.now, |unhealthy| {
+            unhealthy.verdict_changed_at.unwrap_or(unhealthy.since)
+        });
         let lacks_quorum =
             etcd.is_some() && write_blocked.is_none() && condition == SubjectCondition::Down;
-        let last_read = cell.probes.last_known.as_ref().map(|last_known| last_known.quorum_read.began);
+        let last_read =
+            cell.probes.last_known.as_ref().map(|last_known| last_known.quorum_read.began);
         Some(SubjectObservation {
             condition,
             verdict: label.to_owned(),
             text: health_record.map_or(text, |unhealthy| unhealthy.current.why.clone()),
             since,
-            unhealthy_since: health_record.map(|unhealthy| unhealthy.since).filter(|at| *at < since),
+            unhealthy_since: health_record
+                .map(|unhealthy| unhealthy.since)
+                .filter(|at| *at < since),
             last_quorum_at: last_read.filter(|at| lacks_quorum && *at <= since),
         })
     }

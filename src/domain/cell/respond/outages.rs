@@ -86,8 +86,8 @@ impl Cell {
             .filter(|(incident, response)| {
                 let is_in_quarantine =
                     response.quarantine.is_some() && incident.quarantine != QuarantineState::No;
-                let is_inhibiting =
-                    !response.inhibits.is_empty() && component_for(response.about).may_be_down(self);
+                let is_inhibiting = !response.inhibits.is_empty()
+                    && component_for(response.about).may_be_down(self);
                 matches!(response.about, RepairComponent::Etcd | RepairComponent::Api)
                     && (incident.confirmed_at.is_some()
                         || is_in_quarantine
@@ -114,7 +114,8 @@ impl Cell {
             let own = self.signals.alerts_of(&incident.subject);
             own.iter().any(|alert| theirs.iter().any(|other| other.id == alert.id))
         };
-        let is_unconfirmed = !incident.was_confirmed && !self.has_confirming_streak(incident, response);
+        let is_unconfirmed =
+            !incident.was_confirmed && !self.has_confirming_streak(incident, response);
         let is_member_fault =
             cause_response.about == RepairComponent::Etcd && cause.subject.labels.is_empty();
         inhibition_by(self, cause, &response.name, now).is_some()
@@ -175,8 +176,8 @@ impl Cell {
                     .find(|root| self.explains(**root, (incident, response), now))
                     .map(|(root, _)| root.id)
             });
-            let is_independent =
-                explained.contains_key(&incident.id) || self.has_confirming_streak(incident, response);
+            let is_independent = explained.contains_key(&incident.id)
+                || self.has_confirming_streak(incident, response);
             (cause != incident.cause && (cause.is_some() || is_independent))
                 .then_some((incident.id, cause))
         });

@@ -220,7 +220,8 @@ impl Cell {
             return Some(format!("{} has no open incident for {name}.", response.name));
         };
         let assessment = assess_last_sample(self, subject);
-        if let (Some((Some(true), why)), Some(summary)) = (&assessment, self.alert_summary(subject)) {
+        if let (Some((Some(true), why)), Some(summary)) = (&assessment, self.alert_summary(subject))
+        {
             let reading =
                 if why == ALERT_ONLY_EVIDENCE { String::new() } else { format!(", {why}") };
             return Some(format!("{summary}: {name}{reading}."));

@@ -82,7 +82,8 @@ impl Cell {
                 step_run.status,
                 StepStatus::Done { .. } | StepStatus::Disproved | StepStatus::Skipped
             ) || pending_cleanup.iter().any(|(key, _)| key.step == *path);
-            let was_list_read_since = self.probes.last_known.as_deref().is_some_and(|list| list.at >= step_run.at);
+            let was_list_read_since =
+                self.probes.last_known.as_deref().is_some_and(|list| list.at >= step_run.at);
             match traits.member_argument(&step_run.args) {
                 Some(member) if !counts_as_voter(run, probe, member) => {
                     works_on_non_voter |= is_unfinished || run.unwind.is_none();
@@ -102,7 +103,11 @@ impl Cell {
 fn started_mutating_steps(run: &Run) -> impl Iterator<Item = (&Path, &StepRun, &ActionTraits)> {
     run.steps.iter().filter_map(|(path, step_run)| {
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-        (step_run.started && call.traits.changes.affects_cluster()).then_some((path, step_run, &call.traits))
+        (step_run.started && call.traits.changes.affects_cluster()).then_some((
+            path,
+            step_run,
+            &call.traits,
+        ))
     })
 }
 
@@ -123,7 +128,8 @@ fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
 /// Whether a parked run can be rolled back without an operator's check.
 fn may_roll_back_automatically(run: &Run) -> bool {
     // Only an operator can tell the outcome of a step in doubt.
-    let mut stages = run.steps.values().chain(run.cleanup_entries.values()).map(|step_run| &step_run.status);
+    let mut stages =
+        run.steps.values().chain(run.cleanup_entries.values()).map(|step_run| &step_run.status);
     run.parked.is_some()
         && !stages.any(|stage| matches!(stage, StepStatus::Doubted { .. }))
         && (run.unwind.is_none() || is_stuck_only_on_start(run))
@@ -217,7 +223,8 @@ impl IncidentHandler<'_> {
         }) else {
             return;
         };
-        let run_response = run.incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        let run_response =
+            run.incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
         if run_response.is_none_or(|response| {
             inhibition_reason(&self.draft.cell, response, self.draft.now).is_none()
         }) && self.draft.cell.preemption_reason(run, self.draft.now).is_none()

@@ -61,7 +61,9 @@ impl Cell {
     /// Why a run must yield to a quorum repair now, if it must. A manual run that began during the outage does not
     /// yield, because it may be the operator's own repair.
     pub(in crate::cell) fn preemption_reason(&self, run: &Run, now: Time) -> Option<String> {
-        if self.setup.is_removed_from_inventory || !self.is_preemptible_run(run) || run.plan.scope.locks.is_empty()
+        if self.setup.is_removed_from_inventory
+            || !self.is_preemptible_run(run)
+            || run.plan.scope.locks.is_empty()
         {
             return None;
         }

@@ -129,7 +129,8 @@ impl Cell {
         if mode == Mode::Propose && self.would_skip_every_member(&run_subject, &plan, now) {
             return None;
         }
-        let decision = with_manual_run_facts(self, (playbook, &plan, &run_subject), &[], now, decide);
+        let decision =
+            with_manual_run_facts(self, (playbook, &plan, &run_subject), &[], now, decide);
         (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
     }
 
@@ -160,7 +161,8 @@ impl IncidentHandler<'_> {
         let probe = cell.last_observation().filter(|probe| {
             !needs_quorum
                 || probe.judgement.has_quorum()
-                || (has_never_seen_quorum && probe.judgement.members.values().all(|one| one.follows.is_none()))
+                || (has_never_seen_quorum
+                    && probe.judgement.members.values().all(|one| one.follows.is_none()))
         });
         let Some(probe) = probe else { return };
         if cell.is_stopping

@@ -72,7 +72,11 @@ impl<'c> RunSubject<'c> {
 
     /// The guards specific to the kind of subject, such as etcd or a node. If `approver_decides` is true, omits the
     /// guards that are left to the operator who approves the run.
-    pub(in crate::cell) fn component_guards(&self, cell: &Cell, approver_decides: bool) -> Vec<Guard> {
+    pub(in crate::cell) fn component_guards(
+        &self,
+        cell: &Cell,
+        approver_decides: bool,
+    ) -> Vec<Guard> {
         self.component().guards(cell, &self.subject, &self.guard_settings(), approver_decides)
     }
 
@@ -87,10 +91,12 @@ impl<'c> RunSubject<'c> {
         run: &Run,
         is_approved: bool,
     ) -> Vec<Guard> {
-        let is_change = |step_run: &StepRun| matches!(step_run.status, StepStatus::Done { changed: true, .. });
+        let is_change =
+            |step_run: &StepRun| matches!(step_run.status, StepStatus::Done { changed: true, .. });
         let has_made_change = run.non_notification_steps().any(is_change);
-        let was_shown =
-            |objection: &_| run.approval_request.as_ref().is_some_and(|(_, ask)| ask.shows(objection));
+        let was_shown = |objection: &_| {
+            run.approval_request.as_ref().is_some_and(|(_, ask)| ask.shows(objection))
+        };
         let mut guards = self.component_guards(cell, /* approver_decides */ false);
         guards.retain(|guard| {
             if has_made_change && matches!(guard, Guard::LeftAlone(_)) {

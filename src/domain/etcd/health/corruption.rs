@@ -67,7 +67,8 @@ fn outvoted_member(hashes: &VoterHashes) -> Result<Option<&MemberName>, String> 
         Err("More than one voter differs from the majority".into())
     } else if outvoted.revision > majority.revision {
         Err(format!("{name} is ahead of the majority, so it may have writes that the others lost"))
-    } else if outvoted.revision == majority.revision && outvoted.compact_revision != majority.compact_revision
+    } else if outvoted.revision == majority.revision
+        && outvoted.compact_revision != majority.compact_revision
     {
         Err(format!("{name} was compacted at another revision, so its hash cannot be compared"))
     } else {

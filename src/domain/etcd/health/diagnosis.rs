@@ -65,14 +65,16 @@ pub fn diagnose(
     reports: &BTreeMap<MemberName, Result<TimedHostReport, String>>,
     now: Time,
 ) -> Diagnosis {
-    let host_reports = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().ok()?)));
+    let host_reports =
+        reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().ok()?)));
     let host_reports: BTreeMap<&MemberName, &TimedHostReport> = host_reports.collect();
     let mut cluster = cluster.clone();
     for (name, url) in host_reports.values().flat_map(|reports| &reports.report.peers) {
         let named = cluster.etcd.members.iter_mut().filter(|member| member.name == *name);
         named.for_each(|member| member.peer.clone_from(url));
     }
-    let own_clock_ahead_ms = -median_clock_offset(host_reports.values().map(|reports| reports.ahead_ms).collect());
+    let own_clock_ahead_ms =
+        -median_clock_offset(host_reports.values().map(|reports| reports.ahead_ms).collect());
     let now = Time(now.0 - own_clock_ahead_ms);
     let diagnoser = Diagnoser { cluster: &cluster, reports: host_reports, now, own_clock_ahead_ms };
     let (certificate_faults, skewed_members) = diagnoser.certificate_faults();
@@ -105,7 +107,8 @@ pub fn diagnose(
     if can_elect {
         lines.push(words::NO_CAUSE_ADVICE.into());
     }
-    let unqueried = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().err()?)));
+    let unqueried =
+        reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().err()?)));
     lines.extend(unqueried.map(|(name, why)| {
         format!("Could not check the connections from {name}: {}", text::sentence(why))
     }));
@@ -143,7 +146,8 @@ impl<'a> Diagnoser<'a> {
 
     fn peer_connections(&self) -> impl Iterator<Item = (MemberPair, &'a PeerConnectResult)> {
         self.host_reports().flat_map(|(from, report)| {
-            report.peer_connections
+            report
+                .peer_connections
                 .iter()
                 .map(|(to, connection)| ((from.clone(), to.clone()), connection))
         })
@@ -208,7 +212,11 @@ impl<'a> Diagnoser<'a> {
                 self.host_name(name)
             ))
         });
-        slow.map(|text| DiagnosedFault { broken_connections: self.connections_per_member(), description: text }).collect()
+        slow.map(|text| DiagnosedFault {
+            broken_connections: self.connections_per_member(),
+            description: text,
+        })
+        .collect()
     }
 
     /// The certificate rejections, keyed by the rejecting member and the certificate's owner.
@@ -218,7 +226,9 @@ impl<'a> Diagnoser<'a> {
             match connection {
                 // Both members may report the same rejection. The one that rejected the certificate knows the reason
                 // best, so its report takes precedence.
-                PeerConnectResult::Distrusts(rejection) => drop(rejections.insert((from, to), rejection.clone())),
+                PeerConnectResult::Distrusts(rejection) => {
+                    drop(rejections.insert((from, to), rejection.clone()))
+                }
                 PeerConnectResult::Refused(rejection) => {
                     let rejection = self.refine_with_validity(&from, rejection);
                     rejections.entry((to, from)).or_insert(rejection);
@@ -238,7 +248,8 @@ impl<'a> Diagnoser<'a> {
         owner: &MemberName,
         rejection: &CertificateRejection,
     ) -> CertificateRejection {
-        let validity = self.reports.get(owner).and_then(|reports| reports.report.certificate.as_ref());
+        let validity =
+            self.reports.get(owner).and_then(|reports| reports.report.certificate.as_ref());
         let Some(validity) = validity else { return rejection.clone() };
         match rejection {
             CertificateRejection::Expired(None) | CertificateRejection::Unsaid
@@ -249,7 +260,9 @@ impl<'a> Diagnoser<'a> {
             CertificateRejection::Unsaid if validity.until <= self.now => {
                 CertificateRejection::Expired(Some(validity.until))
             }
-            CertificateRejection::Expired(None) => CertificateRejection::Expired(Some(validity.until)),
+            CertificateRejection::Expired(None) => {
+                CertificateRejection::Expired(Some(validity.until))
+            }
             CertificateRejection::Expired(_)
             | CertificateRejection::NotYet(_)
             | CertificateRejection::Issuer
@@ -293,11 +306,9 @@ impl<'a> Diagnoser<'a> {
                 CertificateRejection::Unsaid => drop(unexplained.insert((rejecter, owner))),
             }
         }
-        let invalid_dates = invalid_dates.into_iter().map(|(problem, owners)| {
-            DiagnosedFault {
-                broken_connections: self.connections_per_member() * owners.len(),
-                description: self.renewal_advice(&owners, &problem),
-            }
+        let invalid_dates = invalid_dates.into_iter().map(|(problem, owners)| DiagnosedFault {
+            broken_connections: self.connections_per_member() * owners.len(),
+            description: self.renewal_advice(&owners, &problem),
         });
         let mut causes: Vec<DiagnosedFault> = invalid_dates.collect();
         causes.extend(rejected_by_skewed_member.iter().map(|(rejecter, owners)| {
@@ -321,15 +332,17 @@ impl<'a> Diagnoser<'a> {
         let mut hosts_by_expired_ca = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
         for (name, report) in self.host_reports() {
             if let Some(ca) = report.peer_ca.as_ref().filter(|ca| ca.until <= self.now) {
-                hosts_by_expired_ca.entry((ca.until, &ca.owner)).or_default().insert(self.host_name(name));
+                hosts_by_expired_ca
+                    .entry((ca.until, &ca.owner))
+                    .or_default()
+                    .insert(self.host_name(name));
             }
         }
-        let descriptions = hosts_by_expired_ca.into_iter().map(|((until, file), hosts)| {
-            DiagnosedFault {
+        let descriptions =
+            hosts_by_expired_ca.into_iter().map(|((until, file), hosts)| DiagnosedFault {
                 broken_connections: hosts.len() * self.connections_per_member(),
                 description: words::describe_expired_ca(until, file, &join_names(hosts)),
-            }
-        });
+            });
         descriptions.collect()
     }
 
@@ -353,7 +366,13 @@ impl<'a> Diagnoser<'a> {
             ConnectionGroup::Towards(from, to) => from.len() * to.len(),
         };
         let groups = group_connections(pairs, self.cluster.etcd.members.len());
-        groups.iter().map(|group| DiagnosedFault { broken_connections: connection_count(group), description: describe(group) }).collect()
+        groups
+            .iter()
+            .map(|group| DiagnosedFault {
+                broken_connections: connection_count(group),
+                description: describe(group),
+            })
+            .collect()
     }
 
     /// Reports failed connections to members that appear to be working.
@@ -411,11 +430,15 @@ impl<'a> Diagnoser<'a> {
     fn can_elect(&self) -> bool {
         let are_connected = |member: &MemberName, other: &MemberName| {
             let directions = [self.can_connect(member, other), self.can_connect(other, member)];
-            member == other || directions.contains(&Some(true)) || !directions.contains(&Some(false))
+            member == other
+                || directions.contains(&Some(true))
+                || !directions.contains(&Some(false))
         };
         let working: Vec<&MemberName> =
             self.member_names().filter(|name| self.appears_working(name)).collect();
-        let reachable_count = |member: &&MemberName| working.iter().filter(|other| are_connected(member, other)).count();
+        let reachable_count = |member: &&MemberName| {
+            working.iter().filter(|other| are_connected(member, other)).count()
+        };
         working.iter().any(|member| reachable_count(member) > self.cluster.etcd.members.len() / 2)
     }
 
@@ -425,7 +448,8 @@ impl<'a> Diagnoser<'a> {
         let slowest_write = slowest_write.map_or(String::new(), |ms| {
             format!(" Disk writes take at most {}.", text::duration(Duration::from_millis(ms)))
         });
-        let queried: BTreeSet<MemberName> = self.reports.keys().map(|name| (*name).clone()).collect();
+        let queried: BTreeSet<MemberName> =
+            self.reports.keys().map(|name| (*name).clone()).collect();
         if queried.is_empty() {
             return "No host could be queried.".into();
         }
@@ -459,7 +483,8 @@ impl<'a> Diagnoser<'a> {
     /// certificate rejection.
     fn clock_skew_notes(&self, explained: &BTreeSet<MemberName>) -> BTreeSet<String> {
         let host_offsets = self.reports.keys().filter(|name| !explained.contains(**name));
-        let host_offsets = host_offsets.map(|name| (self.host_name(name), self.clock_offset_ms(name)));
+        let host_offsets =
+            host_offsets.map(|name| (self.host_name(name), self.clock_offset_ms(name)));
         let offsets = host_offsets.chain([("quorate's own machine", self.own_clock_ahead_ms)]);
         let skewed = offsets.filter(|(_, ahead)| ahead.unsigned_abs() > TOLERATED_SKEW_MS);
         skewed.map(|(machine, ahead)| words::describe_harmless_skew(machine, ahead)).collect()

@@ -30,8 +30,9 @@ pub fn revisions_to_hash(reads: &[(i64, i64)]) -> Vec<i64> {
     };
     let (first_reads, second_reads) = reads.iter().copied().unzip();
     let (median_first, median_second) = (median(first_reads), median(second_reads));
-    let revision_for_voter =
-        |&(first, second): &(i64, i64)| if first > median_second { first } else { second.min(median_first) };
+    let revision_for_voter = |&(first, second): &(i64, i64)| {
+        if first > median_second { first } else { second.min(median_first) }
+    };
     reads.iter().map(revision_for_voter).collect()
 }
 

@@ -93,7 +93,8 @@ pub fn check_version_compatibility(
         let reported = reported_version(quiesced.get(name).unwrap_or(readings));
         let has_data =
             probe.judgement.members.get(name).is_some_and(|m| m.data == Some(DataState::Present));
-        let last_seen_version = last_known.and_then(|stored| stored.versions.get(name)).filter(|_| has_data);
+        let last_seen_version =
+            last_known.and_then(|stored| stored.versions.get(name)).filter(|_| has_data);
         let version = reported.map(|version| (version, ""));
         match version.or(last_seen_version.map(|version| (version.as_str(), ", as last seen"))) {
             Some((version, note)) => {
@@ -115,7 +116,9 @@ pub fn check_version_compatibility(
         }
     }
     check_single_supported_minor(&members_by_minor, &unreported)?;
-    let Some(((major, minor), tools)) = members_by_minor.keys().next().zip(tools) else { return Ok(()) };
+    let Some(((major, minor), tools)) = members_by_minor.keys().next().zip(tools) else {
+        return Ok(());
+    };
     with_data.into_iter().try_for_each(|(name, host, label)| {
         let Some(tools) = tools.get(name) else { return Ok(()) };
         tools
@@ -210,7 +213,9 @@ pub fn check_force_new_cluster((major, minor, patch): (u32, u32, u32)) -> Result
         ));
     }
     let is_affected_by = |bug: &&ForceNewClusterBug| {
-        bug.fixed.iter().any(|(fixed_minor, fixed)| *fixed_minor == (major, minor) && patch < *fixed)
+        bug.fixed
+            .iter()
+            .any(|(fixed_minor, fixed)| *fixed_minor == (major, minor) && patch < *fixed)
     };
     FORCE_NEW_CLUSTER_BUGS.iter().find(is_affected_by).map_or(Ok(()), |ForceNewClusterBug { fixed, harm, source }| {
         let fixed = fixed.iter().map(|((major, minor), patch)| format!("{major}.{minor}.{patch}"));

@@ -79,8 +79,9 @@ pub fn warnings(
     let all = unreadable_voters_warnings(probe)
         .chain(rejection_warnings(probe))
         .chain(membership_warnings(inventory, probe));
-    let all =
-        all.chain(moved_member_warnings(inventory, probe, last_known)).chain(stalled_join_warnings(probe));
+    let all = all
+        .chain(moved_member_warnings(inventory, probe, last_known))
+        .chain(stalled_join_warnings(probe));
     all.chain(untrusted_source_warnings(last_known))
         .chain(force_flag_warnings(evidence))
         .chain(super::disk::disk_space_warnings(evidence))
@@ -114,23 +115,31 @@ pub fn divergence_warnings(
     earlier_revision: Option<i64>,
     previous: &[Warning],
 ) -> Vec<Warning> {
-    let quorum_read = probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
+    let quorum_read =
+        probe.evidence.quorum_read.as_ref().filter(|_| probe.judgement.voters_current);
     let Some((quorum_read, earlier_revision)) = quorum_read.zip(earlier_revision) else {
-        return previous.iter().filter(|warning| warning.kind == WarningKind::Diverged).cloned().collect();
+        return previous
+            .iter()
+            .filter(|warning| warning.kind == WarningKind::Diverged)
+            .cloned()
+            .collect();
     };
     let index_and_revision = |name, id| {
         let status = probe.evidence.members.get(name)?.client.value()?;
-        let has_expected_ids = status.member_id == id && status.cluster_id == quorum_read.cluster_id;
+        let has_expected_ids =
+            status.member_id == id && status.cluster_id == quorum_read.cluster_id;
         has_expected_ids.then_some((status.applied_index, status.revision))
     };
-    let positions: Vec<_> = quorum_read.voters().map(|(name, listed)| index_and_revision(name, listed.id)).collect();
+    let positions: Vec<_> =
+        quorum_read.voters().map(|(name, listed)| index_and_revision(name, listed.id)).collect();
     if positions.iter().all(|position| position.is_some() && *position == positions[0]) {
         return Vec::new();
     }
     // Find the lowest applied index at which a voter has reached revision `earlier_revision`. A voter that has applied
     // that index but is still below `earlier_revision` has diverged. `earlier_revision` is one probe old, so under
     // heavy writes this detects only a voter that lacks more revisions than are written between two probes.
-    let first_caught_up = positions.iter().flatten().filter(|(_, revision)| *revision >= earlier_revision).min();
+    let first_caught_up =
+        positions.iter().flatten().filter(|(_, revision)| *revision >= earlier_revision).min();
     let lagging = quorum_read.voters().zip(&positions).filter_map(|((name, listed), position)| {
         let text = format!(
             "{name} (member {}) has applied the same log as the other voters but has a lower revision, so their data \
@@ -147,8 +156,10 @@ pub fn divergence_warnings(
     let mut found: Vec<Warning> = lagging.collect();
     // The members' statuses were requested before the linearizable read, so a status with a higher revision shows
     // divergence. The warning names no member, because nothing shows which side has the right data.
-    let is_any_ahead_of_read = positions.iter().flatten().any(|(_, revision)| *revision > quorum_read.revision);
-    let ahead_warning = Warning { kind: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
+    let is_any_ahead_of_read =
+        positions.iter().flatten().any(|(_, revision)| *revision > quorum_read.revision);
+    let ahead_warning =
+        Warning { kind: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
     if found.is_empty() && (is_any_ahead_of_read || previous.contains(&ahead_warning)) {
         found.push(ahead_warning);
     }
@@ -225,7 +236,9 @@ fn moved_member_warnings(
     probe: &Observation,
     last_known: Option<&LastKnownState>,
 ) -> Vec<Warning> {
-    let Some(last_known) = last_known.filter(|_| !probe.judgement.voters_current) else { return Vec::new() };
+    let Some(last_known) = last_known.filter(|_| !probe.judgement.voters_current) else {
+        return Vec::new();
+    };
     let warn = |entry: &Member| {
         let (name, cluster) = (&entry.name, &probe.evidence.cluster);
         let state = probe.judgement.members.get(name).filter(|state| state.alive.is_none())?;
@@ -244,7 +257,12 @@ fn moved_member_warnings(
         );
         Some(Warning { kind: WarningKind::Members, text })
     };
-    inventory.members.iter().filter(|entry| last_known.has_entry_moved(entry)).filter_map(warn).collect()
+    inventory
+        .members
+        .iter()
+        .filter(|entry| last_known.has_entry_moved(entry))
+        .filter_map(warn)
+        .collect()
 }
 
 fn uninventoried_member_warning(
@@ -346,12 +364,15 @@ fn certificate_expiry_warnings(
     evidence: &EtcdEvidence,
     now: Time,
 ) -> impl Iterator<Item = Warning> {
-    evidence.certificates.iter().filter(move |certificate| certificate.is_renewal_overdue(now)).map(move |certificate| {
-        let (owner, until) = (&certificate.owner, certificate.until);
-        let verb = if until <= now { "expired" } else { "expires" };
-        let text = format!("The certificate of {owner} {verb} at {}. Renew it.", text::time(until));
-        Warning { kind: WarningKind::Certificate, text }
-    })
+    evidence.certificates.iter().filter(move |certificate| certificate.is_renewal_overdue(now)).map(
+        move |certificate| {
+            let (owner, until) = (&certificate.owner, certificate.until);
+            let verb = if until <= now { "expired" } else { "expires" };
+            let text =
+                format!("The certificate of {owner} {verb} at {}. Renew it.", text::time(until));
+            Warning { kind: WarningKind::Certificate, text }
+        },
+    )
 }
 
 #[cfg(test)]

@@ -42,7 +42,9 @@ impl LastKnownState {
         judgement: &Judgement,
         inventory: &[Member],
     ) -> Self {
-        let Some((first_voter, listed)) = self.quorum_read.sole_started_voter() else { return self };
+        let Some((first_voter, listed)) = self.quorum_read.sole_started_voter() else {
+            return self;
+        };
         let (first_voter, first_id) = (first_voter.clone(), listed.id);
         let is_intact = judgement
             .members
@@ -76,8 +78,9 @@ fn inventory_name_or_url(
     inventory: &[Member],
     first_voter: &MemberName,
 ) -> MemberName {
-    let entry =
-        inventory.iter().find(|entry| entry.name != *first_voter && has_same_peer_address(listed, entry));
+    let entry = inventory
+        .iter()
+        .find(|entry| entry.name != *first_voter && has_same_peer_address(listed, entry));
     let url = || listed.peer_urls.first().map_or("?", |url| url.trim_end_matches('/')).into();
     entry.map_or_else(url, |entry| entry.name.clone())
 }

@@ -32,12 +32,14 @@ impl HistoryCheckpoint {
     /// proves nothing. But a compaction is never undone.
     pub(crate) fn is_contradicted_by(&self, hashes: &HistoryHashes) -> bool {
         let stored = self.hash;
-        hashes.earlier.filter(|rehashed| rehashed.revision == stored.revision).is_some_and(|rehashed| {
-            let is_comparable = rehashed.compact_revision == stored.compact_revision
-                && hashes.latest.version == self.version;
-            (is_comparable && rehashed.hash != stored.hash)
-                || rehashed.compact_revision.max(0) < stored.compact_revision
-        })
+        hashes.earlier.filter(|rehashed| rehashed.revision == stored.revision).is_some_and(
+            |rehashed| {
+                let is_comparable = rehashed.compact_revision == stored.compact_revision
+                    && hashes.latest.version == self.version;
+                (is_comparable && rehashed.hash != stored.hash)
+                    || rehashed.compact_revision.max(0) < stored.compact_revision
+            },
+        )
     }
 }
 

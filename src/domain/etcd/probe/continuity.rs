@@ -30,7 +30,8 @@ impl ClusterIdentity {
         }
         let mut only_in_managed = managed.voters.difference(&self.voters).peekable();
         self.cluster_id != managed.cluster_id
-            || (only_in_managed.peek().is_some() && !only_in_managed.any(|id| current.voters.contains(id)))
+            || (only_in_managed.peek().is_some()
+                && !only_in_managed.any(|id| current.voters.contains(id)))
     }
 }
 

@@ -91,8 +91,10 @@ impl HistoryDoubt {
     ) -> Self {
         // Hashes are not compared in every probe, so the reads since the checkpoint may be of the new history.
         let checkpoint = last_known.checkpoint.as_deref().filter(|_| sign == DoubtSign::OtherHash);
-        let (last_seen, last_revision) =
-            checkpoint.map_or((last_known.at, last_known.quorum_read.revision), |it| (it.at, it.hash.revision));
+        let (last_seen, last_revision) = checkpoint
+            .map_or((last_known.at, last_known.quorum_read.revision), |it| {
+                (it.at, it.hash.revision)
+            });
         Self {
             sign,
             since: now,
@@ -100,7 +102,8 @@ impl HistoryDoubt {
             last_revision,
             cluster: read.cluster_identity(),
             revision: read.revision,
-            has_new_wals: last_known.is_majority(|name| last_known.has_same_wal(evidence, name) == Some(false)),
+            has_new_wals: last_known
+                .is_majority(|name| last_known.has_same_wal(evidence, name) == Some(false)),
         }
     }
 
@@ -129,7 +132,8 @@ impl HistoryDoubt {
 impl LastKnownState {
     /// Whether a member has the WAL directory that it last served with. `None` if unknown.
     pub(crate) fn has_same_wal(&self, evidence: &EtcdEvidence, name: &MemberName) -> Option<bool> {
-        let (known, data) = (self.wal_identities.get(name)?, evidence.members.get(name)?.data.value()?);
+        let (known, data) =
+            (self.wal_identities.get(name)?, evidence.members.get(name)?.data.value()?);
         Some(data.state == DataState::Present && data.wal_identity.as_ref()? == known)
     }
 

@@ -222,7 +222,8 @@ pub struct DataDirReading {
 impl DataDirReading {
     /// A reading with only the state, the WAL identity and the volumes.
     pub fn from_state(state: DataState, mark: Option<String>, volumes: Vec<Volume>) -> Self {
-        let (owner, attached, proven_permanence, revision_bounds, quarantined_wals) = (None, None, None, None, Vec::new());
+        let (owner, attached, proven_permanence, revision_bounds, quarantined_wals) =
+            (None, None, None, None, Vec::new());
         Self {
             state,
             wal_identity: mark,

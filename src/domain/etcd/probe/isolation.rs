@@ -12,7 +12,8 @@ pub(crate) fn isolation_reason(control: &[ControlReading]) -> Option<String> {
     if control.is_empty() || (reached > 0 && reached * 2 >= control.len()) {
         return None;
     }
-    let unresponsive: Vec<_> = control.iter().filter(|t| !t.reachable).map(|t| t.target.as_str()).collect();
+    let unresponsive: Vec<_> =
+        control.iter().filter(|t| !t.reachable).map(|t| t.target.as_str()).collect();
     Some(format!(
         "only {reached} of {} control targets respond (unresponsive: {})",
         control.len(),
@@ -29,7 +30,11 @@ pub(crate) fn without_silent_monitoring(
         let endpoints = [&cluster.prometheus, &cluster.alertmanager].into_iter().flatten();
         endpoints.flat_map(Endpoint::urls).any(|url| origin(url) == origin(target))
     };
-    control.iter().filter(|reading| reading.reachable || !is_monitoring(&reading.target)).cloned().collect()
+    control
+        .iter()
+        .filter(|reading| reading.reachable || !is_monitoring(&reading.target))
+        .cloned()
+        .collect()
 }
 
 /// Whether only Prometheus and Alertmanager make quorate appear isolated.
@@ -43,7 +48,9 @@ pub(crate) fn has_etcd_answered(evidence: &EtcdEvidence) -> bool {
     let mut members = evidence.members.values();
     evidence.quorum_read.is_some()
         || (!evidence.members.is_empty()
-            && members.all(|readings| readings.client.has_answered() || readings.process.value().is_some()))
+            && members.all(|readings| {
+                readings.client.has_answered() || readings.process.value().is_some()
+            }))
 }
 
 /// A URL's scheme and its authority without credentials.

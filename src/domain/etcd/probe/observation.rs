@@ -78,7 +78,8 @@ impl Observation {
         now: Time,
     ) -> Self {
         let VerdictContext { last_known, attested, rebuilt_cluster_id: built, .. } = context;
-        let expected_cluster_id = built.or_else(|| last_known.map(|stored| stored.quorum_read.cluster_id));
+        let expected_cluster_id =
+            built.or_else(|| last_known.map(|stored| stored.quorum_read.cluster_id));
         let evidence = evidence.select_cluster(expected_cluster_id);
         let trusted =
             source_trust::discard_untrusted_readings(evidence.clone(), last_known, attested);
@@ -91,13 +92,22 @@ impl Observation {
         // Store the identity of a changed WAL directory only if the member is in sync with the leader. Otherwise later
         // probes would take a recreated directory for the member's old data.
         remembered.wal_identities.retain(|name, wal_identity| {
-            last_known.and_then(|stored| stored.wal_identities.get(name)).is_none_or(|known| known == wal_identity)
+            last_known
+                .and_then(|stored| stored.wal_identities.get(name))
+                .is_none_or(|known| known == wal_identity)
                 || verdict::is_in_sync_with_leader(&evidence, name, judgement.leader.as_ref())
         });
-        let quarantined = last_known.map_or_default(|stored| members_with_quarantined_wal(&evidence, stored));
+        let quarantined =
+            last_known.map_or_default(|stored| members_with_quarantined_wal(&evidence, stored));
         let (survivor, loss) = (None, None);
-        let mut observation =
-            Self { evidence: trusted, retained_readings: remembered, judgement, survivor, loss, quarantined };
+        let mut observation = Self {
+            evidence: trusted,
+            retained_readings: remembered,
+            judgement,
+            survivor,
+            loss,
+            quarantined,
+        };
         observation.update_survivor_and_loss(context);
         observation
     }
@@ -125,9 +135,11 @@ fn members_with_quarantined_wal(
     stored: &LastKnownState,
 ) -> Vec<(MemberName, RunId)> {
     let found = evidence.members.iter().filter_map(|(name, readings)| {
-        let (id, wal_identity) = (stored.quorum_read.members.get(name)?.id, stored.wal_identities.get(name)?);
+        let (id, wal_identity) =
+            (stored.quorum_read.members.get(name)?.id, stored.wal_identities.get(name)?);
         let mut wals = readings.data.value()?.quarantined_wals.iter();
-        let wal = wals.find(|wal| wal.wal_identity == *wal_identity && wal.owner.is_none_or(|it| it == id))?;
+        let wal = wals
+            .find(|wal| wal.wal_identity == *wal_identity && wal.owner.is_none_or(|it| it == id))?;
         Some((name.clone(), wal.run))
     });
     found.collect()

@@ -21,11 +21,14 @@ impl LastKnownState {
             readings.client.value().filter(|status| status.member_id == listed.id)?;
             readings.peer.value()
         });
-        let voters = peer_readings.flat_map(|reading| &reading.members).filter(|listed| !listed.learner);
-        let voters: Vec<_> = voters.map(|listed| listed.id).chain(promoted.iter().copied()).collect();
+        let voters =
+            peer_readings.flat_map(|reading| &reading.members).filter(|listed| !listed.learner);
+        let voters: Vec<_> =
+            voters.map(|listed| listed.id).chain(promoted.iter().copied()).collect();
         let learners = self.quorum_read.members.iter().filter(|(_, listed)| listed.learner);
-        let new_voters =
-            learners.filter(|(_, listed)| voters.contains(&listed.id)).map(|(name, _)| name.clone());
+        let new_voters = learners
+            .filter(|(_, listed)| voters.contains(&listed.id))
+            .map(|(name, _)| name.clone());
         for name in new_voters.collect::<Vec<_>>() {
             if let Some(listed) = Arc::make_mut(&mut self.quorum_read.members).get_mut(&name) {
                 listed.learner = false;

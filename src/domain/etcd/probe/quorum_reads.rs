@@ -69,9 +69,12 @@ impl LastKnownState {
         let epoch = Epoch { cluster_id: read.cluster_id, recoveries };
         let recovered = previous.as_ref().is_some_and(|state| state.epoch.recoveries != recoveries);
         let peak_rate = previous.as_ref().map_or_default(|state| state.peak_rate);
-        let former_volumes = previous.as_ref().map_or_default(|state| state.former_member_volumes(&read));
+        let former_volumes =
+            previous.as_ref().map_or_default(|state| state.former_member_volumes(&read));
         let replaced = previous.as_ref().and_then(|state| {
-            Some(state.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(state.previous_cluster_id)
+            Some(state.epoch.cluster_id)
+                .filter(|id| *id != epoch.cluster_id)
+                .or(state.previous_cluster_id)
         });
         let (revision, began) = (read.revision, read.began);
         let mut state = Self {
@@ -90,9 +93,9 @@ impl LastKnownState {
             force_flag_sources: retained.force_flag_sources,
             former_volumes,
             previous_cluster_id: replaced,
-            is_rebuilt: previous
-                .as_ref()
-                .is_some_and(|state| state.is_rebuilt && state.epoch.cluster_id == epoch.cluster_id),
+            is_rebuilt: previous.as_ref().is_some_and(|state| {
+                state.is_rebuilt && state.epoch.cluster_id == epoch.cluster_id
+            }),
             given_up: Vec::new(),
             peer_url_mismatches: Vec::new(),
             other_history: None,
@@ -111,7 +114,8 @@ impl LastKnownState {
             }
         }
         for (name, trust) in retained.source_trust {
-            state.source_trust
+            state
+                .source_trust
                 .get_or_insert_with(name, MemberSourceTrust::default)
                 .merge_later(trust);
         }
@@ -155,12 +159,14 @@ impl LastKnownState {
     ) -> Vec<(EtcdId, EtcdId)> {
         let (earlier, cluster_id) = (&self.quorum_read, self.quorum_read.cluster_id);
         let has_left = |member: &ListedMember| {
-            later.cluster_id != cluster_id || later.members.values().all(|listed| listed.id != member.id)
+            later.cluster_id != cluster_id
+                || later.members.values().all(|listed| listed.id != member.id)
         };
-        let is_at_most_half =
-            earlier.voters().filter(|(_, member)| has_left(member)).count() <= earlier.voters().count() / 2;
+        let is_at_most_half = earlier.voters().filter(|(_, member)| has_left(member)).count()
+            <= earlier.voters().count() / 2;
         let departed = earlier.members.iter().filter(|(_, member)| has_left(member));
-        let departed = departed.filter(|(name, member)| is_at_most_half || is_loss_intended(name, member.id));
+        let departed =
+            departed.filter(|(name, member)| is_at_most_half || is_loss_intended(name, member.id));
         let mut given_up = self.given_up.clone();
         given_up.extend(departed.map(|(_, member)| (cluster_id, member.id)));
         given_up.drain(..given_up.len().saturating_sub(GIVEN_UP_MEMBERS_MAX));
@@ -198,8 +204,9 @@ impl LastKnownState {
         } = self;
         // The write cutoff is the time since which no majority could write. Until it is final, it advances with each
         // probe, so ignore its time.
-        let final_cutoff_time =
-            |write_cutoff: &Option<WriteCutoff>| write_cutoff.as_ref().map(|cutoff| cutoff.is_final.then_some(cutoff.at));
+        let final_cutoff_time = |write_cutoff: &Option<WriteCutoff>| {
+            write_cutoff.as_ref().map(|cutoff| cutoff.is_final.then_some(cutoff.at))
+        };
         *epoch != earlier.epoch
             || *timing != earlier.observation_gaps
             || *absent != earlier.non_following_voters
@@ -218,7 +225,10 @@ impl LastKnownState {
 
     /// Whether a member's revision was seen to go backwards on the same directory.
     pub fn has_revision_regressed(&self, member: &MemberName) -> bool {
-        self.quorum_read.members.get(member).is_some_and(|listed| self.rolled_back.contains(&listed.id))
+        self.quorum_read
+            .members
+            .get(member)
+            .is_some_and(|listed| self.rolled_back.contains(&listed.id))
     }
 
     /// Whether a member's ID was seen among the voters of a cluster with a different history.
@@ -266,7 +276,11 @@ impl LastKnownState {
                     .any(|(id, peer)| *id == listed.id && *peer == entry.peer)
         };
         self.source_trust.get(&entry.name).is_none()
-            && self.quorum_read.members.get(&entry.name).is_some_and(|listed| !is_address_unchanged(listed))
+            && self
+                .quorum_read
+                .members
+                .get(&entry.name)
+                .is_some_and(|listed| !is_address_unchanged(listed))
     }
 
     /// Renames the stored members to match the inventory, by peer URL.
@@ -290,7 +304,8 @@ impl LastKnownState {
                 .filter(|_| !is_config_unchanged);
             (old.clone(), found.map_or(old, |entry| &entry.name).clone())
         };
-        let new: BTreeMap<MemberName, MemberName> = self.quorum_read.members.iter().map(old_and_new_name).collect();
+        let new: BTreeMap<MemberName, MemberName> =
+            self.quorum_read.members.iter().map(old_and_new_name).collect();
         let distinct: BTreeSet<&MemberName> = new.values().collect();
         if distinct.len() < new.len() || new.iter().all(|(old, new)| old == new) {
             return; // Nothing to rename, or two members would get the same name.
@@ -331,7 +346,9 @@ impl LastKnownState {
         rename_keys(former_volumes, &new);
         rename_keys(Arc::make_mut(config_hashes), &new);
         let mut other_names = vec![&mut voters.from];
-        if let Some(WriteCutoff { non_writing_voters: closed, leader_changes: elections, .. }) = write_cutoff {
+        if let Some(WriteCutoff { non_writing_voters: closed, leader_changes: elections, .. }) =
+            write_cutoff
+        {
             rename_keys(elections, &new);
             other_names.extend(closed);
         }
@@ -353,10 +370,9 @@ impl LastKnownState {
         // only the WAL directories tell the two apart. So forget it only once a trusted probe has identified those of
         // most voters.
         let are_most_wals_known = self.wal_identities.len() > new_read.voters().count() / 2;
-        let other_history = before
-            .other_history
-            .clone()
-            .filter(|other_history| !are_most_wals_known || **other_history != old_read.cluster_identity());
+        let other_history = before.other_history.clone().filter(|other_history| {
+            !are_most_wals_known || **other_history != old_read.cluster_identity()
+        });
         fill_missing_entries(&mut self.wal_identities, &before.wal_identities, same_id);
         fill_missing_entries(&mut self.versions, &before.versions, same_id);
         fill_missing_entries(&mut self.clients, &before.clients, same_id);
@@ -367,12 +383,14 @@ impl LastKnownState {
         let written = new_read.revision.saturating_sub(old_read.revision);
         // From the start of the previous read to the end of this one.
         let span = self.at.since(old_read.began);
-        if span <= RATE_SAMPLE_GAP_MAX && before.observation_gaps.is_measured_since(old_read.began) {
+        if span <= RATE_SAMPLE_GAP_MAX && before.observation_gaps.is_measured_since(old_read.began)
+        {
             self.peak_rate = self.peak_rate.with_sample(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest_revision = self.highest_revision.max(before.highest_revision);
         self.checkpoint = before.checkpoint;
-        (self.reads, self.other_history, self.observation_gaps) = (before.reads, other_history, before.observation_gaps);
+        (self.reads, self.other_history, self.observation_gaps) =
+            (before.reads, other_history, before.observation_gaps);
     }
 
     /// Appends a linearizable read to the history and thins out older ones. Of several reads with the same revision
@@ -416,7 +434,9 @@ fn host_and_port(url: &str) -> String {
 
 fn rename_keys<V>(map: &mut SmallMap<MemberName, V>, new_names: &BTreeMap<MemberName, MemberName>) {
     let entries = std::mem::take(map).into_iter();
-    *map = entries.map(|(name, value)| (new_names.get(&name).cloned().unwrap_or(name), value)).collect();
+    *map = entries
+        .map(|(name, value)| (new_names.get(&name).cloned().unwrap_or(name), value))
+        .collect();
 }
 
 impl PeakWriteRate {

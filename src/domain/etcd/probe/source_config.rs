@@ -85,7 +85,8 @@ impl LastKnownState {
                     trust.data = previous.data.or(trust.data);
                     trust.machine = previous.machine.or(trust.machine);
                 }
-                trust.metrics = previous.metrics.filter(|_| is_same(METRICS_BITS)).or(trust.metrics);
+                trust.metrics =
+                    previous.metrics.filter(|_| is_same(METRICS_BITS)).or(trust.metrics);
                 trust.up = previous.up.filter(|_| is_same(PROMETHEUS_BITS)).or(trust.up);
             }
             if trust != MemberSourceTrust::default() {

@@ -85,7 +85,8 @@ impl MemberSourceTrust {
             if *up { trusted_source((), at) } else { contradicted_source(text(), at) }
         });
         let is_process_seen = matches!(process, Some(SourceTrust::Earned { .. }));
-        let machine = evidence.hosts.get(host).filter(|_| is_process_seen).and_then(|host| host.machine);
+        let machine =
+            evidence.hosts.get(host).filter(|_| is_process_seen).and_then(|host| host.machine);
         Some(Self { process, data, metrics, up, machine })
     }
 
@@ -120,7 +121,8 @@ fn foreign_process_reason(
     let is_same = |other: &MemberEvidence| {
         let other = other.process.value().and_then(Option::as_ref);
         let pid_and_start_time = |process: &Process| (process.pid, process.started_at);
-        process.started_at.is_some() && other.map(pid_and_start_time) == Some(pid_and_start_time(process))
+        process.started_at.is_some()
+            && other.map(pid_and_start_time) == Some(pid_and_start_time(process))
     };
     let mut others = members.iter().filter(|(other, _)| *other != name);
     others
@@ -157,23 +159,30 @@ pub fn discard_untrusted_readings(
         last_known.and_then(|stored| unconfirmed_volumes_reason(&evidence, stored, attestations));
     let stored_list = last_known.map(|stored| &stored.quorum_read.members);
     let current_list = evidence.quorum_read.as_ref().map(|read| &read.members);
-    let listed = |name: &MemberName| [current_list, stored_list].map(|list| list.and_then(|list| list.get(name)));
+    let listed = |name: &MemberName| {
+        [current_list, stored_list].map(|list| list.and_then(|list| list.get(name)))
+    };
     let foreign_processes = members_with_foreign_process(&evidence.members, |name| {
         listed(name).into_iter().flatten().next()
     });
     for (name, readings) in &mut evidence.members {
         let [listed_now, listed_before] = listed(name);
         // Trust gained for a removed member does not carry over to its replacement.
-        let has_same_id = listed_now.is_none_or(|now| listed_before.is_some_and(|before| before.id == now.id));
-        let trust = last_known.filter(|_| has_same_id).and_then(|stored| stored.source_trust.get(name));
+        let has_same_id =
+            listed_now.is_none_or(|now| listed_before.is_some_and(|before| before.id == now.id));
+        let trust =
+            last_known.filter(|_| has_same_id).and_then(|stored| stored.source_trust.get(name));
         let trust = trust.cloned().unwrap_or_default();
-        let (id, host) = (listed_now.or(listed_before).map(|listed| listed.id), readings.host.clone());
+        let (id, host) =
+            (listed_now.or(listed_before).map(|listed| listed.id), readings.host.clone());
         let machine = evidence.hosts.get(&host).and_then(|host| host.machine);
         let attestation =
             attestations.get(name).filter(|attestation| attestation.is_valid_at(evidence.at));
         let is_attested_new_machine = machine.is_some()
             && machine == attestation.and_then(|attestation| attestation.new_machine);
-        if let Some(old_machine) = trust.machine.filter(|old| machine != Some(*old) && !is_attested_new_machine) {
+        if let Some(old_machine) =
+            trust.machine.filter(|old| machine != Some(*old) && !is_attested_new_machine)
+        {
             discard_other_machine_readings(readings, machine, old_machine);
         }
         if readings.process.value() == Some(&None) {
@@ -264,7 +273,11 @@ fn unconfirmed_volumes_reason(
 
 /// Discards the "no process" and "no data" reports of a different machine under the host's name. They say nothing about
 /// the machine that the member ran on.
-fn discard_other_machine_readings(readings: &mut MemberEvidence, machine: Option<Uuid>, old_machine: Uuid) {
+fn discard_other_machine_readings(
+    readings: &mut MemberEvidence,
+    machine: Option<Uuid>,
+    old_machine: Uuid,
+) {
     let machine = machine.map_or("unknown".into(), |machine| machine.as_simple().to_string());
     let report = format!(
         "{} (machine ID {machine}) may not be the machine that the member ran on ({})",
@@ -429,7 +442,8 @@ impl DataDirReading {
     fn may_be_on_volumes(&self, known_volumes: &[Volume]) -> bool {
         let is_same = |one: &Volume, other: &Volume| {
             let ids = (&one.file_system, &other.file_system);
-            let are_ids_persistent = matches!(ids, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
+            let are_ids_persistent =
+                matches!(ids, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
             one.mount == other.mount && (!are_ids_persistent || ids.0 == ids.1)
         };
         let all_in = |some: &[Volume], others: &[Volume]| {
@@ -444,7 +458,8 @@ impl DataDirReading {
         let in_place = self.volumes.iter().find(|current| current.mount == volume.mount);
         let has_persistent_id =
             in_place.is_some_and(|current| matches!(current.file_system, FileSystemId::Lasting(_)));
-        has_persistent_id && self.attached_file_systems.as_ref().is_some_and(|attached| !attached.contains(old))
+        has_persistent_id
+            && self.attached_file_systems.as_ref().is_some_and(|attached| !attached.contains(old))
     }
 }
 

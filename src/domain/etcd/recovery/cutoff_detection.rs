@@ -56,7 +56,8 @@ impl LastKnownState {
     pub fn update_without_quorum(mut self, probe: ProbeWithoutQuorum<'_>) -> Self {
         // Ignore a read that began before the stored one finished. Its revision can be lower even if it comes from the
         // same history.
-        let untrusted_read = probe.evidence.quorum_read.as_ref().filter(|read| read.began > self.at);
+        let untrusted_read =
+            probe.evidence.quorum_read.as_ref().filter(|read| read.began > self.at);
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
         let is_lineage_unknown =
@@ -81,7 +82,9 @@ impl LastKnownState {
         self.learner_revisions.extend(reported);
         let old_cutoff = self.write_cutoff.take();
         let new_cutoff = self.write_cutoff_from_probe(probe).map(|new_cutoff| match &old_cutoff {
-            Some(old_cutoff) => new_cutoff.advance_if_election_observed(old_cutoff, probe.evidence.at),
+            Some(old_cutoff) => {
+                new_cutoff.advance_if_election_observed(old_cutoff, probe.evidence.at)
+            }
             None => new_cutoff,
         });
         let stays_final = |old_cutoff: &WriteCutoff, new_cutoff: Option<&WriteCutoff>| {
@@ -89,13 +92,23 @@ impl LastKnownState {
             old_cutoff.is_final && (is_final || !self.majority_may_write(probe))
         };
         self.write_cutoff = match (old_cutoff, new_cutoff) {
-            (Some(old_cutoff), None) => Some(old_cutoff).filter(|old_cutoff| stays_final(old_cutoff, None)),
+            (Some(old_cutoff), None) => {
+                Some(old_cutoff).filter(|old_cutoff| stays_final(old_cutoff, None))
+            }
             (Some(old_cutoff), Some(new_cutoff))
-                if stays_final(&old_cutoff, Some(&new_cutoff)) && self.highest_revision <= old_cutoff.revision =>
+                if stays_final(&old_cutoff, Some(&new_cutoff))
+                    && self.highest_revision <= old_cutoff.revision =>
             {
                 let earliest = old_cutoff.at.min(new_cutoff.at);
-                let at = new_cutoff.last_election_seen_at.map_or(earliest, |election_time| earliest.max(election_time));
-                Some(WriteCutoff { at, is_final: true, revision: old_cutoff.revision, ..new_cutoff })
+                let at = new_cutoff
+                    .last_election_seen_at
+                    .map_or(earliest, |election_time| earliest.max(election_time));
+                Some(WriteCutoff {
+                    at,
+                    is_final: true,
+                    revision: old_cutoff.revision,
+                    ..new_cutoff
+                })
             }
             (_, new_cutoff) => new_cutoff,
         };
@@ -110,8 +123,10 @@ impl LastKnownState {
             let readings = evidence.members.get(name)?;
             // An unread directory counts as unchanged, since a host that has just booted may not answer yet.
             let known_wal = self.wal_identities.get(name)?;
-            let has_same_wal =
-                readings.data.value().is_none_or(|data| data.wal_identity.as_ref() == Some(known_wal));
+            let has_same_wal = readings
+                .data
+                .value()
+                .is_none_or(|data| data.wal_identity.as_ref() == Some(known_wal));
             let revision = self.reported_revision(listed.id, readings)?;
             (has_same_wal && revision < self.quorum_read.revision).then_some(listed.id)
         });
@@ -197,7 +212,10 @@ impl LastKnownState {
         // `readings` may be from before a run stopped the member. If it could write then, it could write until that
         // stop, so take the time from the current readings.
         let down_readings = if could_accept_writes(readings) { current } else { readings };
-        let seen_gone_at = [time_if_known(&down_readings.process), time_if_known(&down_readings.data)].into_iter().flatten();
+        let seen_gone_at =
+            [time_if_known(&down_readings.process), time_if_known(&down_readings.data)]
+                .into_iter()
+                .flatten();
         let seen_gone_at = seen_gone_at.max().filter(|_| state.gone);
         let at = seen_gone_at.into_iter().chain(attested_since).min()?;
         Some(VoterCutoff { at, is_lost: state.permanence.is_some() })
@@ -224,12 +242,14 @@ impl LastKnownState {
     /// The number of leader changes that each voter's metrics report.
     fn leader_change_counts(&self, probe: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
         let voters = self.quorum_read.voters();
-        voters.filter_map(|(name, listed)| {
-            let metrics = probe.evidence.members.get(name)?.metrics.value()?;
-            let reported = metrics.leader_changes.filter(|_| metrics.member_id == Some(listed.id))?;
-            Some((name.clone(), reported))
-        })
-        .collect()
+        voters
+            .filter_map(|(name, listed)| {
+                let metrics = probe.evidence.members.get(name)?.metrics.value()?;
+                let reported =
+                    metrics.leader_changes.filter(|_| metrics.member_id == Some(listed.id))?;
+                Some((name.clone(), reported))
+            })
+            .collect()
     }
 
     /// The revision that a member reports, if it has the expected IDs.
@@ -265,7 +285,8 @@ impl WriteCutoff {
 /// WAL has never served a client.
 fn could_accept_writes(readings: &MemberEvidence) -> bool {
     let has_wal = readings.data.value().is_some_and(|data| data.state == DataState::Present);
-    let has_leader = readings.metrics.value().is_some_and(|metrics| metrics.has_leader == Some(true));
+    let has_leader =
+        readings.metrics.value().is_some_and(|metrics| metrics.has_leader == Some(true));
     let has_process = matches!(readings.process.value(), Some(Some(_)));
     readings.client.value().is_some() || has_leader || (has_process && has_wal)
 }

@@ -55,9 +55,12 @@ impl<'a> Election<'a> {
     /// leader that lacks writes. Members with more recent logs come first, so removing a member from `down` never
     /// causes another to be refused.
     pub fn check_safe_to_start(&self, member: &'a str) -> Result<(), StartRefusal<'a>> {
-        let mut start_order: Vec<&str> = self.down.iter().copied().filter(|voter| *voter != member).collect();
+        let mut start_order: Vec<&str> =
+            self.down.iter().copied().filter(|voter| *voter != member).collect();
         start_order.push(member);
-        start_order.sort_by_key(|voter| (Reverse((self.complete.contains(voter), self.logs.get(voter))), *voter));
+        start_order.sort_by_key(|voter| {
+            (Reverse((self.complete.contains(voter), self.logs.get(voter))), *voter)
+        });
         // A log that could not be read may be the most recent. Move such members forward in the start order, to just
         // after the first member.
         start_order[1..].sort_by_key(|voter| self.logs.contains_key(voter));
@@ -69,11 +72,15 @@ impl<'a> Election<'a> {
             refusal = refusal.or_else(|| {
                 let mut holders =
                     [None].into_iter().chain(self.possibly_ahead.iter().copied().map(Some));
-                let holder =
-                    holders.find(|holder| self.could_outvote_holder(*holder, voter, &voting_after_start))?;
+                let holder = holders.find(|holder| {
+                    self.could_outvote_holder(*holder, voter, &voting_after_start)
+                })?;
                 Some(StartRefusal {
                     holder,
-                    may_start_after_election: voting.iter().filter(|voter| !self.is_hung_vote_ignored(voter)).count()
+                    may_start_after_election: voting
+                        .iter()
+                        .filter(|voter| !self.is_hung_vote_ignored(voter))
+                        .count()
                         > self.voters / 2,
                 })
             });
@@ -94,7 +101,9 @@ impl<'a> Election<'a> {
     fn is_hung_vote_ignored(&self, voter: &str) -> bool {
         let latest_log = self.logs.values().max();
         let has_latest_log = |voter: &&str| {
-            self.complete.contains(voter) && latest_log.is_some() && self.logs.get(voter) == latest_log
+            self.complete.contains(voter)
+                && latest_log.is_some()
+                && self.logs.get(voter) == latest_log
         };
         self.hanging.contains(voter)
             && !self.serving.contains(voter)
@@ -116,9 +125,11 @@ impl<'a> Election<'a> {
                 voter != holder && both.is_none_or(|(voter_log, holder_log)| voter_log < holder_log)
             }
         };
-        let could_vote_against =
-            |voter: &str| lacks_writes(voter) && (holder.is_none() || !self.is_hung_vote_ignored(voter));
-        lacks_writes(starting) && voting.iter().filter(|voter| could_vote_against(voter)).count() > self.voters / 2
+        let could_vote_against = |voter: &str| {
+            lacks_writes(voter) && (holder.is_none() || !self.is_hung_vote_ignored(voter))
+        };
+        lacks_writes(starting)
+            && voting.iter().filter(|voter| could_vote_against(voter)).count() > self.voters / 2
     }
 }
 

@@ -157,23 +157,36 @@ impl Loss {
     pub fn estimate(last_known: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
         // A store that was never written to serves revision 1, but its snapshot reports 0.
         let kept = &SurvivingData { revision: kept.revision.max(1), read: kept.read.clone() };
-        let reported = last_known.learner_revisions.values().copied().chain(writes.prometheus).chain(writes.backup);
+        let reported = last_known
+            .learner_revisions
+            .values()
+            .copied()
+            .chain(writes.prometheus)
+            .chain(writes.backup);
         let highest = reported.fold(last_known.highest_revision, i64::max);
-        let last_kept_read = last_known.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
-        let is_measured =
-            last_known.observation_gaps.is_measured_since(last_kept_read.map_or(last_known.quorum_read.began, |(at, _)| *at));
-        let until = last_known.write_cutoff.as_ref().map(|cutoff| cutoff.at).filter(|_| is_measured);
-        let non_writing_voters = last_known.write_cutoff.as_ref().map_or_default(|cutoff| cutoff.non_writing_voters.clone());
+        let last_kept_read =
+            last_known.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
+        let is_measured = last_known
+            .observation_gaps
+            .is_measured_since(last_kept_read.map_or(last_known.quorum_read.began, |(at, _)| *at));
+        let until =
+            last_known.write_cutoff.as_ref().map(|cutoff| cutoff.at).filter(|_| is_measured);
+        let non_writing_voters = last_known
+            .write_cutoff
+            .as_ref()
+            .map_or_default(|cutoff| cutoff.non_writing_voters.clone());
         let window = LossWindow { from: last_kept_read.map(|(began, _)| *began), until };
         let lower = revisions_between(highest, kept.revision);
-        let rate_cap =
-            || revision_cap_from_rate(last_known, writes.per_s_max, until, highest.max(kept.revision));
-        let upper =
-            upper_bound_from_wals(last_known, kept).filter(|upper| upper.max_revisions() >= Some(lower));
+        let rate_cap = || {
+            revision_cap_from_rate(last_known, writes.per_s_max, until, highest.max(kept.revision))
+        };
+        let upper = upper_bound_from_wals(last_known, kept)
+            .filter(|upper| upper.max_revisions() >= Some(lower));
         let upper = upper.unwrap_or_else(|| match rate_cap() {
-            Ok((max_revision, per_s)) => {
-                LossUpperBound::Capped { most: revisions_between(max_revision, kept.revision), per_s }
-            }
+            Ok((max_revision, per_s)) => LossUpperBound::Capped {
+                most: revisions_between(max_revision, kept.revision),
+                per_s,
+            },
             Err(_) if !is_measured => LossUpperBound::Unknown(UnboundedReason::ClockSet),
             Err(why) => LossUpperBound::Unknown(why),
         });
@@ -183,7 +196,8 @@ impl Loss {
         let unread = voters.filter(|name| !kept.read.contains_key(*name)).cloned().collect();
         let clients: BTreeSet<&String> = last_known.clients.values().flatten().collect();
         let clients = clients.into_iter().cloned().collect();
-        let ahead = last_known.learner_revisions.iter().filter(|(_, revision)| **revision > kept.revision);
+        let ahead =
+            last_known.learner_revisions.iter().filter(|(_, revision)| **revision > kept.revision);
         let ahead = ahead.map(|(name, revision)| (name.clone(), *revision)).collect();
         let locations = BTreeSet::new();
         Self {
@@ -238,13 +252,15 @@ impl Loss {
             None => Err(format!("{description}; the cluster has no `loss_budget`")),
             Some(LossBudget::Revisions(most)) => {
                 let is_within = self.upper.max_revisions().is_some_and(|upper| upper <= most);
-                let over_budget = || format!("{description}; `loss_budget` allows {most} revisions");
+                let over_budget =
+                    || format!("{description}; `loss_budget` allows {most} revisions");
                 if is_within { Ok(()) } else { Err(over_budget()) }
             }
             Some(LossBudget::Window(longest)) => {
                 let is_within = self.window.span().is_some_and(|span| span <= longest);
                 let longest = format_duration(longest);
-                let over_budget = || format!("{description}; `loss_budget` allows a window of {longest}");
+                let over_budget =
+                    || format!("{description}; `loss_budget` allows a window of {longest}");
                 if is_within { Ok(()) } else { Err(over_budget()) }
             }
         }
@@ -273,7 +289,10 @@ impl LossUpperBound {
 
 /// The upper bound from WALs, if those of at least half of the voters were read. Every acknowledged write is on a
 /// majority, so one of those WALs has it.
-fn upper_bound_from_wals(last_known: &LastKnownState, kept: &SurvivingData) -> Option<LossUpperBound> {
+fn upper_bound_from_wals(
+    last_known: &LastKnownState,
+    kept: &SurvivingData,
+) -> Option<LossUpperBound> {
     // Only one voter has ever started, so no other has served a client. A member acknowledges a write only after
     // applying it, so this voter's data has every acknowledged write, even if its WAL was not read.
     if let Some(voter) = last_known.quorum_read.sole_voter_without_quorum() {
@@ -301,9 +320,15 @@ fn revision_cap_from_rate(
     highest: i64,
 ) -> Result<(i64, u64), UnboundedReason> {
     let per_s = per_s.ok_or(UnboundedReason::NoRate)?;
-    let until = until.filter(|until| *until >= last_known.quorum_read.began).ok_or(UnboundedReason::NoEnd)?;
-    let max_writes = per_s.saturating_mul(covering_seconds(until.since(last_known.quorum_read.began)));
-    let max_revision = last_known.quorum_read.revision.saturating_add(i64::try_from(max_writes).unwrap_or(i64::MAX));
+    let until = until
+        .filter(|until| *until >= last_known.quorum_read.began)
+        .ok_or(UnboundedReason::NoEnd)?;
+    let max_writes =
+        per_s.saturating_mul(covering_seconds(until.since(last_known.quorum_read.began)));
+    let max_revision = last_known
+        .quorum_read
+        .revision
+        .saturating_add(i64::try_from(max_writes).unwrap_or(i64::MAX));
     let is_refuted = max_revision < highest || per_s < last_known.peak_rate.mean_per_second;
     if is_refuted { Err(UnboundedReason::RateRefuted) } else { Ok((max_revision, per_s)) }
 }
@@ -388,7 +413,8 @@ impl LossRecord {
     /// catches up.
     pub fn client_restart_advice(&self) -> Option<String> {
         let advice = self.loss.client_restart_advice()?;
-        let regressed_revision = self.restored_revision.filter(|revision| *revision <= self.loss.last_seen);
+        let regressed_revision =
+            self.restored_revision.filter(|revision| *revision <= self.loss.last_seen);
         Some(match regressed_revision {
             None => advice,
             Some(revision) => format!(

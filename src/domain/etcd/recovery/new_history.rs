@@ -25,7 +25,8 @@ pub(crate) struct NewHistory<'a> {
 impl<'a> NewHistory<'a> {
     /// The new history that a probe found, if any.
     pub(crate) fn find(probe: &'a Observation, previous: &'a LastKnownState) -> Option<Self> {
-        let read = probe.evidence.quorum_read.as_ref().filter(|_| !probe.judgement.voters_current)?;
+        let read =
+            probe.evidence.quorum_read.as_ref().filter(|_| !probe.judgement.voters_current)?;
         Some(Self { read, previous, evidence: &probe.evidence })
     }
 
@@ -51,7 +52,8 @@ impl<'a> NewHistory<'a> {
         let is_listed = self.read.members.values().any(|listed| listed.id == status.member_id);
         // A restore with the previous cluster token keeps all IDs, so only the data tells the two apart.
         let last_revision = self.previous.quorum_read.revision;
-        let has_old_revision = self.read.revision < last_revision && status.revision >= last_revision;
+        let has_old_revision =
+            self.read.revision < last_revision && status.revision >= last_revision;
         // An old member that leads the new cluster, or is in sync with its leader, has no other writes.
         let leader = self.read.voters().find(|(_, it)| Some(it.id) == status.leader);
         let has_same_wal = |name: &MemberName| self.previous.has_same_wal(self.evidence, name);

@@ -35,5 +35,9 @@ pub fn ready_condition(holds: Option<bool>) -> Option<NodeReadyCondition> {
         Some(false) => ("KubeletNotReady", "container runtime network not ready"),
         None => ("NodeStatusUnknown", "Kubelet stopped posting node status."),
     };
-    Some(NodeReadyCondition { is_true: holds, reason: Arc::from(reason), message: Arc::from(message) })
+    Some(NodeReadyCondition {
+        is_true: holds,
+        reason: Arc::from(reason),
+        message: Arc::from(message),
+    })
 }

@@ -29,7 +29,8 @@ fn assess_with_leases(
             let at = NOW.before(Duration::from_secs(ago));
             let renewed = if leases == LeaseBehavior::Move { at.0 } else { 0 };
             let duration = Duration::from_secs(40);
-            let lease = |node: &NodeName| Lease { node: node.clone(), renewal_digest: renewed, duration };
+            let lease =
+                |node: &NodeName| Lease { node: node.clone(), renewal_digest: renewed, duration };
             heartbeats.record_leases(&nodes.keys().map(lease).collect::<Vec<_>>(), at, at);
         }
     }
@@ -110,10 +111,16 @@ fn intentionally_down_nodes_are_excluded() {
         (Node { created: NOW.before(Duration::from_mins(9)), ..ready_node() }, "is new"),
         (Node { taints: taint("karpenter.sh/disrupted"), ..ready_node() }, "karpenter"),
         (
-            Node { controller_annotations: mark("weave.works/kured-reboot-in-progress", "x"), ..ready_node() },
+            Node {
+                controller_annotations: mark("weave.works/kured-reboot-in-progress", "x"),
+                ..ready_node()
+            },
             "kured",
         ),
-        (Node { controller_annotations: mark(state, "Working"), ..ready_node() }, "machine config operator"),
+        (
+            Node { controller_annotations: mark(state, "Working"), ..ready_node() },
+            "machine config operator",
+        ),
     ] {
         check_verdict(
             node.clone(),

@@ -227,7 +227,9 @@ pub(crate) fn add_to(variables: &mut BTreeMap<String, Value>) {
 
 /// Returns stored variables, adding the derived fields if they are missing, as in records from before 0.3.0. Derived
 /// fields that were stored are not recomputed, because the stored `hosts` may omit hosts that they depend on.
-pub(crate) fn with_derived_fields(stored: &BTreeMap<String, Value>) -> Cow<'_, BTreeMap<String, Value>> {
+pub(crate) fn with_derived_fields(
+    stored: &BTreeMap<String, Value>,
+) -> Cow<'_, BTreeMap<String, Value>> {
     let mut variables = Cow::Borrowed(stored);
     if stored.get("etcd").and_then(|etcd| etcd.get("operational")).is_none() {
         add_to(variables.to_mut());

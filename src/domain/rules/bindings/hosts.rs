@@ -47,8 +47,10 @@ pub(crate) fn hosts_with_services(hosts: Option<&Value>, readings: &HostReadings
     for (name, reading) in readings {
         let services = reading.value().map(|host| {
             // Omit a service that is starting or stopping and has no process: it is neither up nor down.
-            let settled =
-                host.services.iter().filter(|(_, it)| it.process.is_some() || !it.is_starting_or_stopping);
+            let settled = host
+                .services
+                .iter()
+                .filter(|(_, it)| it.process.is_some() || !it.is_starting_or_stopping);
             map(settled.map(|(name, it)| (name.as_str(), service_value(it.process.is_some()))))
         });
         let has_free_bytes =

@@ -140,20 +140,28 @@ impl Variables for StaticBindings<'_> {
 
 /// Whether `cluster` and `params` alone make a condition false, whatever the other variables will be.
 pub fn is_statically_false(cluster: &Value, params: &Value, when: &Expr) -> bool {
-    StaticBindings { cluster: Some(cluster), params: Some(params), has_read_unbound: Cell::new(false) }
-        .is_provably_false(when)
+    StaticBindings {
+        cluster: Some(cluster),
+        params: Some(params),
+        has_read_unbound: Cell::new(false),
+    }
+    .is_provably_false(when)
 }
 
 /// Whether `cluster` and `params` alone give an expression its value.
 pub(crate) fn is_static(cluster: &Value, params: &Value, expr: &Expr) -> bool {
-    let bindings =
-        StaticBindings { cluster: Some(cluster), params: Some(params), has_read_unbound: Cell::new(false) };
+    let bindings = StaticBindings {
+        cluster: Some(cluster),
+        params: Some(params),
+        has_read_unbound: Cell::new(false),
+    };
     expr.eval(&bindings).is_ok() && !bindings.has_read_unbound.get()
 }
 
 /// Whether a condition is false without reading any variable, like `false && …`.
 pub fn is_always_false(when: &Expr) -> bool {
-    StaticBindings { cluster: None, params: None, has_read_unbound: Cell::new(false) }.is_provably_false(when)
+    StaticBindings { cluster: None, params: None, has_read_unbound: Cell::new(false) }
+        .is_provably_false(when)
 }
 
 #[cfg(test)]

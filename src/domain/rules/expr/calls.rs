@@ -90,10 +90,16 @@ impl Checker<'_> {
             return self.check_loop(loop_kind, target, variable, body);
         }
         if self.is_hosts_variable(target)
-            && let Some(lookup) = HOST_METHODS.into_iter().find(|lookup| lookup.method_name() == name)
+            && let Some(lookup) =
+                HOST_METHODS.into_iter().find(|lookup| lookup.method_name() == name)
             && let [arg] = args
         {
-            return self.check_simple_call(Function::HostOf(lookup), &[arg], &[Type::Str], Type::Str);
+            return self.check_simple_call(
+                Function::HostOf(lookup),
+                &[arg],
+                &[Type::Str],
+                Type::Str,
+            );
         }
         if matches!(&target.kind, AstKind::Name(object) if object == "math")
             && let Some(function) = MathFunction::from_name(name)
@@ -301,7 +307,8 @@ impl Checker<'_> {
     fn check_size(&mut self, operand: &Ast) -> TypedNodeKind {
         let (node, ty) = self.check(operand)?;
         if !matches!(ty.widen_enum(), Type::Any | Type::Str | Type::List(_) | Type::Map(_)) {
-            return self.fail(CompileProblem::new(operand.span.clone(), format!("{ty} has no size")));
+            return self
+                .fail(CompileProblem::new(operand.span.clone(), format!("{ty} has no size")));
         }
         Some((ExprNodeKind::Call(Function::Size, vec![node]), Type::Int))
     }
@@ -361,7 +368,15 @@ impl Checker<'_> {
             LoopKind::Filter => Type::list(item),
             LoopKind::Map => Type::list(body_ty),
         };
-        Some((ExprNodeKind::Fold(Box::new(Loop { loop_kind, collection: collection_node, slot, body })), ty))
+        Some((
+            ExprNodeKind::Fold(Box::new(Loop {
+                loop_kind,
+                collection: collection_node,
+                slot,
+                body,
+            })),
+            ty,
+        ))
     }
 
     fn check_loop_body(

@@ -152,8 +152,13 @@ impl<'a> Checker<'a> {
     }
 
     fn check_variable(&mut self, ast: &Ast, name: &str) -> TypedNodeKind {
-        if let Some(loop_variable) = self.scope.iter().rfind(|loop_variable| &*loop_variable.name == name) {
-            return Some((ExprNodeKind::Slot(loop_variable.slot, loop_variable.name.clone()), loop_variable.ty.clone()));
+        if let Some(loop_variable) =
+            self.scope.iter().rfind(|loop_variable| &*loop_variable.name == name)
+        {
+            return Some((
+                ExprNodeKind::Slot(loop_variable.slot, loop_variable.name.clone()),
+                loop_variable.ty.clone(),
+            ));
         }
         if name == "now" {
             return Some((ExprNodeKind::Now, Type::Time));

@@ -254,7 +254,10 @@ impl Evaluator<'_, '_> {
                             let path = self.format_path(base, &steps[..=step_index], indexes);
                             let selects_field = step_index + 1 < steps.len();
                             return Err(EvalError::unusable_reply(
-                                &path, reply_error, &step.span, selects_field,
+                                &path,
+                                reply_error,
+                                &step.span,
+                                selects_field,
                             ));
                         }
                         is_reply = true;
@@ -321,7 +324,8 @@ impl Evaluator<'_, '_> {
             let value = self.eval_path(base, steps, &mut indexes)?;
             (value, Some(self.format_path(base, steps, &indexes)))
         } else {
-            let is_named = matches!(collection.kind, ExprNodeKind::Root(_) | ExprNodeKind::Slot(..));
+            let is_named =
+                matches!(collection.kind, ExprNodeKind::Root(_) | ExprNodeKind::Slot(..));
             (self.eval(collection)?, is_named.then(|| self.format_path(collection, &[], &[])))
         };
         if let Value::List(items) = &value {
@@ -388,7 +392,8 @@ fn element_at<'v>(
             Ok(usize::try_from(*position).ok().and_then(|position| items.get(position)))
         }
         _ => {
-            let message = format!("{} cannot be indexed by {}", collection.type_name(), index.type_name());
+            let message =
+                format!("{} cannot be indexed by {}", collection.type_name(), index.type_name());
             Err(EvalError::error(&step.span, message))
         }
     }

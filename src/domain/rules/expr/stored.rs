@@ -120,7 +120,12 @@ fn push_flattened(node: &ExprNode, out: &mut Vec<FlatNode>) -> usize {
         ExprNodeKind::Has(x) => FlatNodeKind::Has(push_flattened(x, out)),
         ExprNodeKind::Fold(loop_node) => {
             let collection = push_flattened(&loop_node.collection, out);
-            FlatNodeKind::Fold(loop_node.loop_kind, collection, loop_node.slot, push_flattened(&loop_node.body, out))
+            FlatNodeKind::Fold(
+                loop_node.loop_kind,
+                collection,
+                loop_node.slot,
+                push_flattened(&loop_node.body, out),
+            )
         }
         ExprNodeKind::Call(function, args) => {
             FlatNodeKind::Call(*function, args.iter().map(|arg| push_flattened(arg, out)).collect())

@@ -96,7 +96,11 @@ impl Substitutions {
 
     /// Replaces the names in an expression that was checked with their types. Adds the length of the result to
     /// `substituted_bytes`, which counts towards [`SUBSTITUTED_BYTES_MAX`].
-    pub(crate) fn apply(&self, expr: &Expr, substituted_bytes: &mut usize) -> Result<Expr, CompileProblem> {
+    pub(crate) fn apply(
+        &self,
+        expr: &Expr,
+        substituted_bytes: &mut usize,
+    ) -> Result<Expr, CompileProblem> {
         let uses = expr.variable_uses().into_iter();
         let mut uses: Vec<_> =
             uses.filter_map(|(name, span)| Some((span, self.0.get(&name)?))).collect();

@@ -102,18 +102,22 @@ fn check_required_args(
     traits: &ActionTraits,
     is_given: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let missing = traits.declared_args.iter().find(|(name, declared)| declared.required && !is_given(name));
+    let missing =
+        traits.declared_args.iter().find(|(name, declared)| declared.required && !is_given(name));
     if let Some((name, _)) = missing {
         return Err(format!("{action} needs `{name}`"));
     }
-    let is_optional = |name: &str| traits.declared_args.get(name).is_some_and(|declared| !declared.required);
+    let is_optional =
+        |name: &str| traits.declared_args.get(name).is_some_and(|declared| !declared.required);
     if !(is_optional("member") && is_optional("host")) {
         return Ok(());
     }
     let host_companion_arg = if is_optional("service") { "service" } else { "path" };
     match (is_given("member"), is_given("host"), is_given(host_companion_arg)) {
         (true, false, false) | (false, true, true) => Ok(()),
-        (_, _, _) => Err(format!("{action} takes either `member`, or `host` and `{host_companion_arg}`")),
+        (_, _, _) => {
+            Err(format!("{action} takes either `member`, or `host` and `{host_companion_arg}`"))
+        }
     }
 }
 
@@ -172,11 +176,8 @@ fn read_argument(
             read_map(pairs, element_type(ty), schema, sink)
         }
         (_, _) => {
-            let message = format!(
-                "{} was expected here, not {}",
-                describe_type(ty),
-                node.type_description()
-            );
+            let message =
+                format!("{} was expected here, not {}", describe_type(ty), node.type_description());
             sink.add(&codes::BAD_ARGUMENT, &node.span, message);
             None
         }

@@ -18,7 +18,9 @@ impl Playbook {
     pub fn needed_capabilities(&self, catalogue: &Catalogue) -> Vec<PlatformCapability> {
         let has_pod_steps = self.action_calls().into_iter().any(is_for_pods);
         let mut all = BTreeSet::new();
-        for (call, is_optional) in calls_on_every_platform(&self.steps, /* in_optional_step */ false) {
+        for (call, is_optional) in
+            calls_on_every_platform(&self.steps, /* in_optional_step */ false)
+        {
             let Some(spec) = catalogue.get(call.action.as_str()) else { continue };
             let controls_members = spec.capabilities.contains(&PlatformCapability::ControlMembers);
             if !is_optional || (controls_members && !has_pod_steps) {

@@ -175,13 +175,17 @@ impl Param {
     pub fn coerce_and_validate(&self, value: Value) -> Result<Value, String> {
         let type_error = || format!("`{}` must be of type {}", self.name, self.ty.label());
         let value = match (self.ty, value) {
-            (ParamType::Int, Value::Str(text)) => Value::Int(text.parse().map_err(|_| type_error())?),
+            (ParamType::Int, Value::Str(text)) => {
+                Value::Int(text.parse().map_err(|_| type_error())?)
+            }
             (ParamType::Float, Value::Str(text)) => {
                 Value::Double(text.parse().map_err(|_| type_error())?)
             }
             #[expect(clippy::cast_precision_loss, reason = "the parameter is declared as a float")]
             (ParamType::Float, Value::Int(integer)) => Value::Double(integer as f64),
-            (ParamType::Bool, Value::Str(text)) => Value::Bool(text.parse().map_err(|_| type_error())?),
+            (ParamType::Bool, Value::Str(text)) => {
+                Value::Bool(text.parse().map_err(|_| type_error())?)
+            }
             (ParamType::Duration, Value::Str(text)) => {
                 parse_duration_value(&text).ok_or_else(type_error)?
             }

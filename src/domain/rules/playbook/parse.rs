@@ -69,7 +69,15 @@ pub fn playbook(
     callees: &Callees,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Playbook> {
-    parse_with_hooks(header, document, catalogue, callees, &mut [], vocabulary::playbook_schema, sink)
+    parse_with_hooks(
+        header,
+        document,
+        catalogue,
+        callees,
+        &mut [],
+        vocabulary::playbook_schema,
+        sink,
+    )
 }
 
 /// Like [`playbook`], and adds the steps of the hooks that apply to it. `variables` gives the variables of its
@@ -111,8 +119,10 @@ pub(crate) fn parse_with_hooks(
         included: vec![document.to_owned()],
         calls_unreadable_playbook: false,
     };
-    let steps = steps.map(|node| parser.parse_top_level_steps(&header.name, node, &mut scope, hooks));
-    let StepParser { safety_facts: mut facts, called, included, calls_unreadable_playbook, .. } = parser;
+    let steps =
+        steps.map(|node| parser.parse_top_level_steps(&header.name, node, &mut scope, hooks));
+    let StepParser { safety_facts: mut facts, called, included, calls_unreadable_playbook, .. } =
+        parser;
     // Stop if there are no steps, because the remaining checks would only repeat that error.
     let mut steps = steps?;
     scope.report_waiting_definitions(sink);

@@ -34,7 +34,9 @@ impl ReplyValues {
                 self.mark_action(call);
             } else if let StepKind::Foreach { items, item, steps, .. } = &mut step.kind {
                 let mut inner = self.clone();
-                inner.loop_items.extend(self.is_used_in_expression(items.source()).then(|| item.clone()));
+                inner
+                    .loop_items
+                    .extend(self.is_used_in_expression(items.source()).then(|| item.clone()));
                 inner.mark_steps(steps);
             } else if let StepKind::Call { with, steps, .. } = &mut step.kind {
                 self.mark_params(with).mark_steps(steps);
@@ -96,9 +98,10 @@ impl ReplyValues {
         let is_single_expression =
             template.expressions().any(|expr| expr.source().len() + "${}".len() == source.len());
         if name == "url" {
-            let starts_with_reply_value = variable_parts(source)
-                .into_iter()
-                .any(|(before, span)| before.is_empty() && self.is_used_in_expression(&source[span]));
+            let starts_with_reply_value =
+                variable_parts(source).into_iter().any(|(before, span)| {
+                    before.is_empty() && self.is_used_in_expression(&source[span])
+                });
             Some(if starts_with_reply_value { Syntax::ReplyBaseUrl } else { Syntax::Url })
         } else if current_syntax.is_some() {
             (current_syntax == Some(Syntax::Argument)).then_some(Syntax::ReplyArgument)

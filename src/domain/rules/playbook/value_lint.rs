@@ -125,7 +125,8 @@ impl ValueLinter<'_, '_> {
             let is_unescaped_or_may_fail = syntax.is_none_or(|syntax| {
                 UNSAFE_SAMPLE_VALUES.iter().any(|value| syntax.escape(&before, value).is_err())
             });
-            if !is_text || !is_unescaped_or_may_fail || IDENTIFIER_EXPRESSIONS.contains(&expression) {
+            if !is_text || !is_unescaped_or_may_fail || IDENTIFIER_EXPRESSIONS.contains(&expression)
+            {
                 continue;
             }
             let (message, help) = match syntax {

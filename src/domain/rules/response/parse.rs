@@ -352,19 +352,28 @@ pub(in crate::rules) fn parse_grace(
     }
     let (for_node, max_gap_node) = (node.get("for"), node.get("max_gap"));
     let r#for = if for_node.is_some() { r#for? } else { base?.r#for };
-    let default_gap = (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
+    let default_gap =
+        (r#for / 4).clamp(*DEFAULT_MAX_GAP_RANGE.start(), *DEFAULT_MAX_GAP_RANGE.end());
     let max_gap = max_gap.unwrap_or(base.map_or(default_gap, |base| base.max_gap).min(r#for));
     let samples = samples.unwrap_or_else(|| {
         let default_samples = base.map_or(DEFAULT_SAMPLES, |base| base.samples);
         let samples_that_fit = u32::try_from(2 * r#for.as_millis() / max_gap.as_millis() + 1);
-        samples_that_fit.ok().filter(|_| for_node.is_some()).map_or(default_samples, |count| count.min(default_samples))
+        samples_that_fit
+            .ok()
+            .filter(|_| for_node.is_some())
+            .map_or(default_samples, |count| count.min(default_samples))
     });
     if let Some(max_gap_node) = max_gap_node.filter(|_| max_gap > r#for) {
         let message = format!(
             "`max_gap` is longer than `for`, so two probes would cover the whole grace period (`max_gap` is {})",
             crate::base::time::format_duration(max_gap)
         );
-        sink.add_help(&codes::OUT_OF_RANGE, &max_gap_node.span, message, "set `max_gap` to less than `for`");
+        sink.add_help(
+            &codes::OUT_OF_RANGE,
+            &max_gap_node.span,
+            message,
+            "set `max_gap` to less than `for`",
+        );
     }
     Some(Grace { r#for, samples, max_gap })
 }
@@ -435,7 +444,11 @@ impl SharedDefinitions {
         let until = until.and_then(|node| compile_condition(node, &self.schema, sink));
         let (at_most, at_most_node) = at_most.zip(node.get("at_most"))?;
         if at_most < at_least {
-            sink.add(&codes::OUT_OF_RANGE, &at_most_node.span, "`at_most` is shorter than `at_least`");
+            sink.add(
+                &codes::OUT_OF_RANGE,
+                &at_most_node.span,
+                "`at_most` is shorter than `at_least`",
+            );
         }
         let mut until = until?;
         self.names.substitute([ExpressionMut::Expr(&mut until)], &self.schema, &node.span, sink);
@@ -494,8 +507,10 @@ fn parse_rung(
     let mut schema = schema.clone();
     let definitions = fields.get("let").map(|node| definitions::read(node, &mut schema, sink));
     let when = fields.get("when").map(|node| compile_condition(node, &schema, sink));
-    let (mode_node, allowed_modes) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
-    let mode = mode_node.and_then(|node| read_keyword(node, &allowed_modes, sink)).and_then(Mode::parse);
+    let (mode_node, allowed_modes) =
+        (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
+    let mode =
+        mode_node.and_then(|node| read_keyword(node, &allowed_modes, sink)).and_then(Mode::parse);
     let is_optional = fields.get("optional").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let is_diagnostic =
         fields.get("diagnostic").and_then(|node| boolean(node, sink)).unwrap_or(false);

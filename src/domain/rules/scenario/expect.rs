@@ -65,7 +65,10 @@ pub(super) fn parse_expectations(
             "for example, add `{at: 5m, runs: 0}`",
         );
     }
-    items.iter().filter_map(|node| parse_expectation(node, response_and_cluster, loaded, sink)).collect()
+    items
+        .iter()
+        .filter_map(|node| parse_expectation(node, response_and_cluster, loaded, sink))
+        .collect()
 }
 
 fn parse_expectation(

@@ -305,7 +305,9 @@ impl Series {
         let mut labels = BTreeMap::new();
         if !matchers.is_empty() {
             let matchers = Matchers::parse(matchers).ok().filter(Matchers::has_only_equalities)?;
-            labels.extend(matchers.equalities().map(|(name, value)| (name.to_owned(), value.to_owned())));
+            labels.extend(
+                matchers.equalities().map(|(name, value)| (name.to_owned(), value.to_owned())),
+            );
         }
         Some(Self { name: name.to_owned(), labels })
     }

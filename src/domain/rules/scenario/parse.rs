@@ -77,7 +77,8 @@ pub(in crate::rules) fn parse_scenario(
     timeline.sort_by_key(|event| event.at);
     // Continue without a valid response, so that all problems are reported at once.
     let default_response = response.clone().unwrap_or_else(|| "".into());
-    let expect = expect::parse_expectations(keys.expect?, (&default_response, &cluster), loaded, sink);
+    let expect =
+        expect::parse_expectations(keys.expect?, (&default_response, &cluster), loaded, sink);
     Some(Scenario {
         name: header.name.clone(),
         file: sink.file().to_owned(),

@@ -109,7 +109,11 @@ fn read_reply(
         let code_node = fields.get("code")?;
         let code = count(code_node, &range, sink)?;
         if source == ReplySource::Http && code < HTTP_STATUS_MIN {
-            sink.add(&codes::OUT_OF_RANGE, &code_node.span, format!("{code} is not an HTTP status"));
+            sink.add(
+                &codes::OUT_OF_RANGE,
+                &code_node.span,
+                format!("{code} is not an HTTP status"),
+            );
         }
         u16::try_from(code).ok()
     });

@@ -92,7 +92,9 @@ pub(super) fn parse_event(
         .and_then(|node| read_known_name(node, "node", &cluster.nodes, sink));
     events.extend(attested_node.map(|node| ScenarioEventKind::AttestOff(node.to_owned())));
     for (key, command) in ScenarioCommand::WORDS {
-        events.extend(fields.get(key).and_then(|node| parse_command_event(node, command, cluster, sink)));
+        events.extend(
+            fields.get(key).and_then(|node| parse_command_event(node, command, cluster, sink)),
+        );
     }
     for (key, happens) in [
         ("reset_breaker", ScenarioEventKind::ResetBreaker),

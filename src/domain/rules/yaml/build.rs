@@ -139,7 +139,9 @@ impl YamlTreeBuilder<'_> {
                 self.record_anchor(anchor, &node);
                 self.attach_node(node);
             }
-            Event::Alias { anchor_id, .. } => alias_depth = self.expand_alias(anchor_id, range.clone()),
+            Event::Alias { anchor_id, .. } => {
+                alias_depth = self.expand_alias(anchor_id, range.clone())
+            }
             Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);
                 self.open_collections.push(OpenCollection::Seq(range.start, Vec::new()));

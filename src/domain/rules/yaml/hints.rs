@@ -46,7 +46,8 @@ fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
     let mut offset = 0;
     for line in text.split_inclusive('\n') {
         let indent = line.len() - line.trim_start().len();
-        let is_in_block_scalar = block_parent_indent.is_some_and(|parent| line.trim().is_empty() || indent > parent);
+        let is_in_block_scalar =
+            block_parent_indent.is_some_and(|parent| line.trim().is_empty() || indent > parent);
         if !is_in_block_scalar {
             block_parent_indent = None;
             scan_line_for_mistakes(line, offset, &mut open_brackets, &mut found);
@@ -127,7 +128,9 @@ fn scan_line_for_mistakes(
         }
         match c {
             '#' if previous_char.is_whitespace() => return,
-            '"' | '\'' if previous_char.is_whitespace() || "[{,:(".contains(previous_char) => quote = Some(c),
+            '"' | '\'' if previous_char.is_whitespace() || "[{,:(".contains(previous_char) => {
+                quote = Some(c)
+            }
             '$' if !open_brackets.is_empty() && line[at + 1..].starts_with('{') => {
                 let end =
                     line[at..].find('}').map_or(line.trim_end().len(), |length| at + length + 1);
@@ -138,7 +141,9 @@ fn scan_line_for_mistakes(
                 open_brackets.push((if c == '{' { '}' } else { ']' }, offset + at));
             }
             '}' | ']' => {
-                while let Some((_, start)) = open_brackets.pop().filter(|(closing, _)| *closing != c) {
+                while let Some((_, start)) =
+                    open_brackets.pop().filter(|(closing, _)| *closing != c)
+                {
                     found.push(SyntaxMistake::Unclosed(start..start + 1));
                 }
             }

@@ -153,7 +153,10 @@ impl<'t> DiagnosticSink<'t> {
         let (line, _) = self.position(node.span.start);
         let tag_or_alias_codes = [codes::TAG.id, codes::ALIAS.id];
         if node.is_null()
-            && self.found.iter().any(|found| found.line == line && tag_or_alias_codes.contains(&found.id))
+            && self
+                .found
+                .iter()
+                .any(|found| found.line == line && tag_or_alias_codes.contains(&found.id))
         {
             return;
         }

@@ -17,11 +17,15 @@ impl Run {
         let targets_member = |state: &StepRun| state.args["member"] == member.as_str();
         let last = lists::started_steps(self).into_iter().find_map(|(state, located)| {
             let StepKind::Action(call) = &located.step.kind else { return None };
-            (call.traits.changes == ChangeScope::Service && targets_member(state)).then_some((state, call))
+            (call.traits.changes == ChangeScope::Service && targets_member(state))
+                .then_some((state, call))
         });
         last.is_some_and(|(state, call)| {
-            let may_have_restarted = |entry: &StepRun| targets_member(entry) && entry.at >= state.at;
-            call.traits.takes_member_out_of_service && state.output().is_some() && !self.cleanup_entries.values().any(may_have_restarted)
+            let may_have_restarted =
+                |entry: &StepRun| targets_member(entry) && entry.at >= state.at;
+            call.traits.takes_member_out_of_service
+                && state.output().is_some()
+                && !self.cleanup_entries.values().any(may_have_restarted)
         })
     }
 }

@@ -95,7 +95,11 @@ impl RunSimulation<'_> {
 
     /// Checks that the outcome matches the state of the steps and their cleanup.
     fn check_outcome(&self, outcome: Outcome) {
-        let broken = self.run.cleanup_entries.values().any(|row| row.status.is_doubted_or_permanently_failed());
+        let broken = self
+            .run
+            .cleanup_entries
+            .values()
+            .any(|row| row.status.is_doubted_or_permanently_failed());
         assert!(!broken || outcome == Outcome::Failed, "{outcome:?}\n{}", self.log.join("\n"));
         for (row, at) in lists::started_steps(&self.run) {
             assert_ne!(row.status, StepStatus::Started, "{} is under way", at.path);
@@ -254,16 +258,20 @@ impl RunSimulation<'_> {
                 self.apply_and_replay(vec![event]);
             }
             WorkItem::Entry(key, _, entry) | WorkItem::RetryEntry(key, _, entry, _) => {
-                let tries =
-                    self.run.cleanup_entries.get(key).map_or(1, super::StepRun::next_attempt_number);
+                let tries = self
+                    .run
+                    .cleanup_entries
+                    .get(key)
+                    .map_or(1, super::StepRun::next_attempt_number);
                 let last = entry.retry.is_final_attempt(tries, &tool_failure());
                 self.simulate_entry_start(key, last, goes_wrong);
             }
             WorkItem::ResolveEntry(key, _, entry) => {
                 // The running attempt is already included in `attempts`.
                 let row = &self.run.cleanup_entries[key];
-                let last =
-                    entry.retry.is_final_attempt(row.attempts - row.attempts_before_resume, &tool_failure());
+                let last = entry
+                    .retry
+                    .is_final_attempt(row.attempts - row.attempts_before_resume, &tool_failure());
                 let event = if goes_wrong {
                     entry_failed(key.clone(), last)
                 } else {

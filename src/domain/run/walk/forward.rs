@@ -138,7 +138,11 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         }
     }
 
-    fn handle_step_failure(&mut self, located: LocatedStep<'r>, failure: &Failure) -> ScopeWalkStatus {
+    fn handle_step_failure(
+        &mut self,
+        located: LocatedStep<'r>,
+        failure: &Failure,
+    ) -> ScopeWalkStatus {
         if located.step.on_error == OnError::Continue {
             return ScopeWalkStatus::Finished;
         }
@@ -150,7 +154,9 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
     /// Begins a step, or waits if its approval request is unanswered.
     fn begin_or_await_approval(&mut self, located: LocatedStep<'r>) -> ScopeWalkStatus {
         let run = self.run;
-        let Some((_, request)) = run.approval_request.as_ref().filter(|(step, _)| *step == located.path) else {
+        let Some((_, request)) =
+            run.approval_request.as_ref().filter(|(step, _)| *step == located.path)
+        else {
             return self.push_work(WorkItem::Begin(located));
         };
         if let Some(failure) = run.approval_failure() {
@@ -158,7 +164,11 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
             return ScopeWalkStatus::Failed;
         }
         let is_approved = run.approval.is_some();
-        self.push_work(if is_approved { WorkItem::Begin(located) } else { WorkItem::Await(located, request.until) })
+        self.push_work(if is_approved {
+            WorkItem::Begin(located)
+        } else {
+            WorkItem::Await(located, request.until)
+        })
     }
 
     /// The status of a loop or call whose nested steps never run, because it was skipped or it failed before they
@@ -200,7 +210,9 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
         match self.walk_steps(steps, scope) {
             ScopeWalkStatus::Busy => return ScopeWalkStatus::Busy,
             ScopeWalkStatus::Failed if on_error == OnError::Fail => return ScopeWalkStatus::Failed,
-            ScopeWalkStatus::Failed | ScopeWalkStatus::Finished => self.out.failed.truncate(failure_count),
+            ScopeWalkStatus::Failed | ScopeWalkStatus::Finished => {
+                self.out.failed.truncate(failure_count)
+            }
         }
         if !has_finalizers(steps) {
             return ScopeWalkStatus::Finished;
@@ -259,7 +271,10 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
     }
 
     /// Handles a loop with a failed iteration. The loop fails only once no other iteration has an action in progress.
-    fn handle_failed_loop(&mut self, (work_count, failure_count): (usize, usize)) -> ScopeWalkStatus {
+    fn handle_failed_loop(
+        &mut self,
+        (work_count, failure_count): (usize, usize),
+    ) -> ScopeWalkStatus {
         let mut unresolved = self.out.work.split_off(work_count);
         unresolved.retain(|work| matches!(work, WorkItem::Resolve(_) | WorkItem::ResolveEntry(..)));
         if unresolved.is_empty() {

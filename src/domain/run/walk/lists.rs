@@ -47,7 +47,10 @@ fn started_steps_in<'r>(run: &'r Run, scope: &Path) -> Vec<(&'r StepRun, Located
 }
 
 /// The entries of one of a step's lists.
-pub(crate) fn cleanup_entries<'r>(located: &LocatedStep<'r>, list: CleanupList) -> &'r [CleanupEntry] {
+pub(crate) fn cleanup_entries<'r>(
+    located: &LocatedStep<'r>,
+    list: CleanupList,
+) -> &'r [CleanupEntry] {
     match list {
         CleanupList::Undo => &located.step.undo,
         CleanupList::Finally => &located.step.finally,
@@ -62,7 +65,9 @@ pub(crate) fn needs_cleanup(state: &StepRun, list: CleanupList) -> bool {
         StepStatus::Done { changed, .. } => *changed,
         StepStatus::Skipped => false,
         StepStatus::Disproved => state.started && list == CleanupList::Finally,
-        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => state.started,
+        StepStatus::Started | StepStatus::Failed { .. } | StepStatus::Doubted { .. } => {
+            state.started
+        }
     }
 }
 

@@ -140,7 +140,8 @@ impl ReplayedStream {
         let mut folded = Self::default();
         match snapshot {
             Ok(snapshot) => {
-                let open = replay.store.read_at(&head.stream, snapshot.replay_positions.clone()).await?;
+                let open =
+                    replay.store.read_at(&head.stream, snapshot.replay_positions.clone()).await?;
                 // Use `apply`, not `replay_entry`, which may reduce incidents and runs to summaries. Until the snapshot
                 // is restored, it is unknown whether these can be reduced.
                 open.iter().try_for_each(|entry| folded.apply(entry, replay))?;

@@ -144,7 +144,8 @@ impl Simulation {
     /// the budget until it is ready.
     fn repair_nodes_left_to_operators(&self) {
         let cell = cell(&self.bed);
-        let calling = cell.state.open_incidents().filter(|one| one.open_ask_or_escalation.is_some());
+        let calling =
+            cell.state.open_incidents().filter(|one| one.open_ask_or_escalation.is_some());
         let unready = calling.filter(|one| one.subject.response.as_str() == "node-not-ready");
         for node in unready.filter_map(|one| one.subject.node()) {
             self.bed.target.set_node(node, SimulatedNodeState::Ready);

@@ -455,7 +455,10 @@ async fn loss_needs_approval_after_clock_rewind() {
         bed.advance_secs(600).await;
         let cell = bed.handle.state().cell("c1").unwrap();
         assert_eq!(cell.state.losses.size(), usize::from(is_read_again));
-        assert_eq!(cell.state.most_important_open_run().is_some_and(Run::is_awaiting_approval), !is_read_again);
+        assert_eq!(
+            cell.state.most_important_open_run().is_some_and(Run::is_awaiting_approval),
+            !is_read_again
+        );
     }
 }
 

@@ -147,7 +147,11 @@ async fn resume_rechecks_manually_finished_rebuild() {
     );
     let (bed, before, journal) = lose_and_repair(target, &["m2", "m3"]).await;
     let run = bed.runs().await.swap_remove(0);
-    assert!(run.step(stray).is_some_and(|step| step.status.is_doubted_or_permanently_failed()), "{:?}", run.parked);
+    assert!(
+        run.step(stray).is_some_and(|step| step.status.is_doubted_or_permanently_failed()),
+        "{:?}",
+        run.parked
+    );
     // Resuming stands in for an operator who finishes the rebuild by hand.
     bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(900, "it is whole", async |bed| bed.runs().await[0].state() == "succeeded")

@@ -463,7 +463,9 @@ impl EngineHarness {
             for (path, row) in steps {
                 println!("  {path} {:?} {:?}", row.args, row.status);
             }
-            run.cleanup_entries.iter().for_each(|(key, row)| println!("  {key:?} {:?}", row.status));
+            run.cleanup_entries
+                .iter()
+                .for_each(|(key, row)| println!("  {key:?} {:?}", row.status));
         }
     }
 

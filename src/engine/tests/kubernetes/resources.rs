@@ -26,7 +26,8 @@ async fn undo_has_old_value_after_crash() {
     bed.target.wait_for_hung_call().await;
     let bed = bed.crash_and_restart().await;
     let run = bed.wait_until_finished_or_parked(900).await;
-    let restored: Vec<_> = run.cleanup_entries.values().map(|row| row.args["replicas"].as_i64()).collect();
+    let restored: Vec<_> =
+        run.cleanup_entries.values().map(|row| row.args["replicas"].as_i64()).collect();
     assert_eq!(restored, [Some(1)]);
     assert_eq!(run.finished.map(|end| end.0), Some(Outcome::Undone));
 }

@@ -59,7 +59,10 @@ async fn failures_are_undone_and_limited() {
     }
     let runs = bed.runs().await;
     assert_eq!((runs.len(), bed.target.effect_count("http.request")), (3, 3));
-    assert_eq!(runs[0].cleanup_entries.values().next().unwrap().args["url"], "http://api/undo/%2Fvar");
+    assert_eq!(
+        runs[0].cleanup_entries.values().next().unwrap().args["url"],
+        "http://api/undo/%2Fvar"
+    );
 }
 
 async fn wait_for_playbook_start(bed: &EngineHarness, playbook: &str) {

@@ -188,7 +188,9 @@ async fn forced_laggard_is_accepted_after_abandon() {
     ));
     let (bed, run) = force_from_lagging_survivor(target).await;
     assert!(
-        run.parked.is_some() && run.point_of_no_return.is_some() && bed.target.is_member_running("m1")
+        run.parked.is_some()
+            && run.point_of_no_return.is_some()
+            && bed.target.is_member_running("m1")
     );
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.advance_secs(60).await;

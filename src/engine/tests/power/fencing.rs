@@ -50,7 +50,8 @@ async fn unidentified_machine_needs_approval() {
     lose_n4(&bed, SimulatedMachineState::Hung).await;
     let run = wait_for_request(&bed, "node-fence").await;
     assert_request_says(&run, "Nothing shows that the configured power controller belongs to h-n4");
-    let warnings = run.approval_request.as_ref().unwrap().1.summary.as_ref().unwrap().warnings.join("\n");
+    let warnings =
+        run.approval_request.as_ref().unwrap().1.summary.as_ref().unwrap().warnings.join("\n");
     assert!(warnings.contains("may cut the power of h-n4"), "{warnings}");
     assert_eq!(power_calls(&bed), [""; 0]);
     assert_succeeded(&approve_and_wait_for_end(&bed, "node-fence").await);

@@ -44,7 +44,9 @@ async fn unanswered_fence_stays_one_request() {
     let runs = bed.runs().await;
     assert_eq!(runs.len(), 1);
     assert_eq!(runs[0].first_request_expiry(), first.first_request_expiry());
-    assert!(runs[0].approval_request.as_ref().unwrap().1.evidence.join(" ").contains("default/pod"));
+    assert!(
+        runs[0].approval_request.as_ref().unwrap().1.evidence.join(" ").contains("default/pod")
+    );
     assert!(bed.gauge(|all| all.repair_attempts).is_empty());
     bed.approve(&first, None).await.unwrap();
     wait_for_run(&bed, "node-fence", has_succeeded).await;

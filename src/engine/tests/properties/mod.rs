@@ -323,7 +323,9 @@ fn has_called_irreversible_action(run: &Run) -> bool {
 
 fn undo_is_broken(run: &Run) -> bool {
     let mut entries = run.cleanup_entries.iter();
-    entries.any(|(key, row)| key.list == CleanupList::Undo && row.status.is_doubted_or_permanently_failed())
+    entries.any(|(key, row)| {
+        key.list == CleanupList::Undo && row.status.is_doubted_or_permanently_failed()
+    })
 }
 
 fn outcome(run: &Run) -> Option<Outcome> {

@@ -40,7 +40,10 @@ async fn futile_approval_is_not_requested() {
         bed.target.set_member_state("m3", state);
         let run = bed.wait_until_finished_or_parked(120).await;
         let end = format!("{:?}", run.finished);
-        assert!(run.approval_request.is_none() && end.contains("step ask: ") && end.contains(why), "{end}");
+        assert!(
+            run.approval_request.is_none() && end.contains("step ask: ") && end.contains(why),
+            "{end}"
+        );
 
         bed.target.set_member_state("m3", SimulatedMemberState::Gone);
         let asks =
@@ -139,7 +142,11 @@ async fn masked_then_unmasked_is_not_fenced() {
     }
     assert!(was_called(&bed, "host.service.unmask", "m3"));
     let run = bed.wait_for_approval_request().await;
-    assert!(format!("{:?}", run.approval_request).contains("powered off before you approve"), "{:?}", run.approval_request);
+    assert!(
+        format!("{:?}", run.approval_request).contains("powered off before you approve"),
+        "{:?}",
+        run.approval_request
+    );
     bed.approve(&run, None).await.unwrap();
     let end = format!("{:?}", bed.wait_until_finished_or_parked(900).await.finished);
     assert!(end.contains("m3 is not fenced, and its host h-m3 answered"), "{end}");

@@ -75,7 +75,11 @@ async fn two_voters_always_ask() {
     let setup = HarnessConfig { members: vec!["m1", "m2"], ..unattended(RESPONSE) };
     let bed = start_alerted(nearly_full(target, QuotaFullCause::Pages), setup).await;
     let run = bed.wait_for_approval_request().await;
-    assert!(reason_for_asking(&run).contains("fewer than three voters"), "{:?}", run.approval_request);
+    assert!(
+        reason_for_asking(&run).contains("fewer than three voters"),
+        "{:?}",
+        run.approval_request
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -176,7 +176,8 @@ impl Task<'_> {
             (None, Some(_)) => format!("{} A repair is in progress.", problem.summary),
             (None, None) => {
                 let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
-                let call = incident.and_then(|it| Some(it.open_ask_or_escalation.as_ref()?.text.clone()));
+                let call =
+                    incident.and_then(|it| Some(it.open_ask_or_escalation.as_ref()?.text.clone()));
                 let decision = || Some(IncidentView::summary(cell, incident?).decision?.text);
                 format!("{} {}", problem.summary, call.or_else(decision).unwrap_or_default())
             }

@@ -162,13 +162,21 @@ fn every_action_spec_is_complete() {
         assert!(row.timeout >= std::time::Duration::from_secs(30), "{}", row.name);
         assert!(row.undo.is_none_or(|undo| all.contains_key(undo)), "{}: no such undo", row.name);
         let reads = row.changes == ChangeScope::Nothing;
-        assert!(!(reads && (row.fences || row.takes_member_out_of_service || row.has_no_rollback)), "{}", row.name);
+        assert!(
+            !(reads && (row.fences || row.takes_member_out_of_service || row.has_no_rollback)),
+            "{}",
+            row.name
+        );
         assert!(
             !(row.selects_survivor || row.verifies_data) || reads,
             "{} judges what it changed",
             row.name
         );
-        assert!(!row.fences || row.takes_member_out_of_service, "{} fences what it does not quiesce", row.name);
+        assert!(
+            !row.fences || row.takes_member_out_of_service,
+            "{} fences what it does not quiesce",
+            row.name
+        );
         let asks = row.name.starts_with("kubernetes.");
         assert_eq!(asks, !row.permissions.is_empty(), "{}: what may it ask of the API?", row.name);
         let dry_runs = [

@@ -69,7 +69,9 @@ pub fn evaluate_may_start(call: &Call) -> Result<CallSuccess, Failure> {
         possibly_ahead: names("heeded"),
     };
     let name = call.text("member").unwrap_or_default();
-    let Err(StartRefusal { holder, may_start_after_election: is_next }) = election.check_safe_to_start(name) else {
+    let Err(StartRefusal { holder, may_start_after_election: is_next }) =
+        election.check_safe_to_start(name)
+    else {
         return Ok(done_without_output(false));
     };
     let (what, advice) = match holder {

@@ -267,8 +267,11 @@ pub(crate) async fn run_preflight_checks(
     )
     .await;
     let (hosts, members, raft, ((prometheus, alertmanager), bucket)) = all;
-    let clones =
-        if cluster.hosting_cluster.is_none() { duplicate_machine_id_findings(cluster) } else { Vec::new() };
+    let clones = if cluster.hosting_cluster.is_none() {
+        duplicate_machine_id_findings(cluster)
+    } else {
+        Vec::new()
+    };
     let due = certificates.iter().filter(|certificate| certificate.is_renewal_overdue(now()));
     let certificates = due.map(|certificate| {
         let text =

@@ -76,7 +76,8 @@ pub(crate) async fn survey(cluster: &Cluster, ids: &MemberIds) -> MonitoringSurv
         let scraped = read_from_prometheus(cluster, &targets, &lacking).await;
         lacking.retain(|(member, _)| scraped.iter().all(|(name, _)| *name != member.name));
     }
-    survey.members_with_new_cluster_state = Box::pin(mirror_pods::bootstrapping_members(cluster)).await;
+    survey.members_with_new_cluster_state =
+        Box::pin(mirror_pods::bootstrapping_members(cluster)).await;
     survey.without_metrics = lacking.iter().map(|(member, _)| member.name.clone()).collect();
     survey
 }

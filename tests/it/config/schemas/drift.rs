@@ -135,9 +135,8 @@ impl<'w> GrammarDriftChecker<'w> {
             ValueSchema::Size(_) => json!("1MiB"),
             ValueSchema::List(item, _) => json!([self.sample_value(item)]),
             ValueSchema::Map(_, value) => json!({"a": self.sample_value(value)}),
-            ValueSchema::Keys(keys) => {
-                self.sample_map(keys, keys.iter().find(|key| key.requirement == KeyRequirement::OneOf))
-            }
+            ValueSchema::Keys(keys) => self
+                .sample_map(keys, keys.iter().find(|key| key.requirement == KeyRequirement::OneOf)),
             ValueSchema::Either(forms) => self.sample_value(&forms[0]),
             ValueSchema::Part(name) => self.sample_value(self.named_form(name)),
         }

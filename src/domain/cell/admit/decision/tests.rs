@@ -149,7 +149,8 @@ fn first_blocking_guard_gives_reason() {
     check_decision(&all, "skip", Some(Reason::NoPlaybook));
     all.has_rung = true;
     check_decision(&all, "skip", Some(Reason::Conflict));
-    all.conflict = Some(Conflict { text: "a parked run is in its way".into(), needs_operator: true });
+    all.conflict =
+        Some(Conflict { text: "a parked run is in its way".into(), needs_operator: true });
     check_decision(&all, "escalate", Some(Reason::Conflict));
     all.conflict = None;
     check_decision(&all, "wait", Some(Reason::Cooldown));

@@ -52,7 +52,8 @@ impl Cell {
         let views = evidence.members.values().filter_map(|member| member.peer.value());
         let listed = from_quorum_read.chain(views.flat_map(|view| &view.members));
         let unstarted = listed.filter(|listed| listed.never_started() && !listed.learner);
-        let unstarted: BTreeMap<_, &ListedMember> = unstarted.map(|listed| (listed.id, listed)).collect();
+        let unstarted: BTreeMap<_, &ListedMember> =
+            unstarted.map(|listed| (listed.id, listed)).collect();
         let descriptions = unstarted.into_iter().map(|(id, listed)| {
             format!(
                 "Someone else added {} ({id}) as a voter, and it has never started. It raises the quorum size and \

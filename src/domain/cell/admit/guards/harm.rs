@@ -27,11 +27,17 @@ pub(in crate::cell) enum Harm {
 
 impl Harm {
     /// Why the state of quorate's own network blocks a playbook. `approver_decides` is false for an unattended run.
-    pub(super) fn objection(self, probe: Option<&Observation>, approver_decides: bool) -> Option<&str> {
+    pub(super) fn objection(
+        self,
+        probe: Option<&Observation>,
+        approver_decides: bool,
+    ) -> Option<&str> {
         let probe = probe.filter(|_| self != Self::None)?;
         let is_severe_and_unattended = self == Self::Severe && !approver_decides;
-        let is_monitoring_down = is_severe_and_unattended && isolation_reason(&probe.evidence.control).is_some();
-        let monitoring_objection = is_monitoring_down.then_some("Prometheus or Alertmanager does not respond");
+        let is_monitoring_down =
+            is_severe_and_unattended && isolation_reason(&probe.evidence.control).is_some();
+        let monitoring_objection =
+            is_monitoring_down.then_some("Prometheus or Alertmanager does not respond");
         probe.judgement.isolation.as_deref().or(monitoring_objection)
     }
 

@@ -97,7 +97,11 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         });
         let subject_node =
             self.incident.subject.node().filter(|_| self.response.about == RepairComponent::Node);
-        self.cell.decide_mode(rung.playbook.as_str(), Trigger::Rung(rung), param_nodes.chain(subject_node))
+        self.cell.decide_mode(
+            rung.playbook.as_str(),
+            Trigger::Rung(rung),
+            param_nodes.chain(subject_node),
+        )
     }
 
     /// Replaces a decision about a fault that is still there while the incident is snoozed.
@@ -129,12 +133,14 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         let Self { cell, incident, response, now, .. } = *self;
         let (subject, name) = (&incident.subject, rung.map(|rung| &rung.playbook));
         let playbook = name.and_then(|name| cell.setup.rules.playbooks.get(name));
-        let observe_mode = rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
+        let observe_mode =
+            rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
         let mut attempts = cell.attempts_for((response, subject), name, now);
         // A cooldown keeps unattended repairs from repeating. During an outage, an operator is asked at once.
         let needs_approval = rung.is_some_and(|rung| self.mode_of(rung).mode == Mode::Propose);
         let mut limits = response.guards.clone();
-        let is_in_cooldown = attempts.last_success().is_some_and(|at| at.after(limits.cooldown) > now);
+        let is_in_cooldown =
+            attempts.last_success().is_some_and(|at| at.after(limits.cooldown) > now);
         if needs_approval && is_in_cooldown && cell.is_outage_of(response, now) {
             limits.cooldown = Duration::ZERO;
         }
@@ -156,7 +162,12 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 let mut guards = if playbook.only_reads() {
                     Vec::new()
                 } else {
-                    component_for(response.about).guards(cell, subject, &response.guards, /* approver_decides */ false)
+                    component_for(response.about).guards(
+                        cell,
+                        subject,
+                        &response.guards,
+                        /* approver_decides */ false,
+                    )
                 };
                 // The run checks this guard again, and then requests approval.
                 guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));
@@ -164,7 +175,9 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 guards.extend(playbook_guards(cell, &guard_inputs, cell.last_observation()));
                 guards
             }),
-            observe_mode_playbook: name.filter(|_| observe_mode.is_some()).map(PlaybookName::to_string),
+            observe_mode_playbook: name
+                .filter(|_| observe_mode.is_some())
+                .map(PlaybookName::to_string),
             ..incident_facts(
                 cell,
                 incident,
@@ -185,7 +198,8 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
             observe_mode.zip(name).filter(|_| decision.reason == Some(Reason::Observe))
             && matches!(observe_mode.by, Decider::Policy(..) | Decider::ExemptLabel)
         {
-            decision.text = format!("{name} would be run now, but it is turned off by {}.", observe_mode.by);
+            decision.text =
+                format!("{name} would be run now, but it is turned off by {}.", observe_mode.by);
         }
         if let Some(rung) = rung {
             decision = escalate_repeated_failures(decision, (response, rung), &attempts);

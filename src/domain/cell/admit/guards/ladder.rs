@@ -58,10 +58,12 @@ impl<'r> Ladder<'_, 'r> {
     pub(super) fn choose(&self) -> Option<IndexedRung<'r>> {
         let next = self.next_in_order(self.incident.next_rung);
         let end = next.map_or(self.response.ladder.len(), |(index, _)| index);
-        let mut retry_rungs = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
-            let has_open_run = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
-            rung.is_retried && !has_open_run && self.applies(rung)
-        });
+        let mut retry_rungs =
+            self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
+                let has_open_run =
+                    self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
+                rung.is_retried && !has_open_run && self.applies(rung)
+            });
         let is_due = |&(index, rung): &IndexedRung<'_>| {
             let progress = self.progress((index, rung));
             let has_turn = if self.incident.is_repairing() {
@@ -104,7 +106,12 @@ impl<'r> Ladder<'_, 'r> {
 
     /// Whether `next` goes first. An unanswered offer yields to a repair that needs no answer. An operator is not asked
     /// again for a repair that has failed while another one is possible.
-    fn gives_way_to_next(&self, rung: &Rung, progress: Progress, next: Option<IndexedRung<'_>>) -> bool {
+    fn gives_way_to_next(
+        &self,
+        rung: &Rung,
+        progress: Progress,
+        next: Option<IndexedRung<'_>>,
+    ) -> bool {
         next.is_some_and(|(_, next)| {
             let is_next_preferred = match progress {
                 Progress::Open => false,

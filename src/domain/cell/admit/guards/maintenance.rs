@@ -62,7 +62,8 @@ impl Cell {
         let until = self.maintenance_end(run.plan.overridden_maintenance_end(), now)?;
         let is_read_only = (run.plan.is_routine() && !run.plan.is_scheduled_upkeep())
             || self.state.is_diagnostic(run);
-        let can_be_cancelled = run.point_of_no_return.is_none() && run.unwind.is_none() && !is_read_only;
+        let can_be_cancelled =
+            run.point_of_no_return.is_none() && run.unwind.is_none() && !is_read_only;
         let should_finish = if self.subject_of_run(run).about.is_repaired_through_kubernetes() {
             self.has_called_external_service(run) // As for a pause.
         } else {

@@ -496,10 +496,14 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
     }
     let despite_pause = pause_text(cell, now).filter(|_| is_overridden(Reason::Paused));
     // Limits on unavailable nodes are checked later, before the run's first change.
-    let mut component_guards =
-        if only_reads { Vec::new() } else { run_subject.component_guards(cell, /* approver_decides */ true) };
-    component_guards
-        .retain(|guard| !(is_overridden(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
+    let mut component_guards = if only_reads {
+        Vec::new()
+    } else {
+        run_subject.component_guards(cell, /* approver_decides */ true)
+    };
+    component_guards.retain(|guard| {
+        !(is_overridden(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_)))
+    });
     // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
     let only_reads = only_reads
         || (playbook.may_be_scheduled()

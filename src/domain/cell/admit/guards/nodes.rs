@@ -49,10 +49,12 @@ pub(in crate::cell) fn node_repair_guards(
             max_unhealthy,
             &cell.state.disruptions,
         )));
-        let (servers, leaving_hosts) =
-            (observation.map(|observation| &observation.servers).zip(node), departing_hosts(observation, node));
-        let other_server_check =
-            servers.map_or(Ok(()), |(all, node)| check_other_server_ready(all, node, &leaving_hosts));
+        let (servers, leaving_hosts) = (
+            observation.map(|observation| &observation.servers).zip(node),
+            departing_hosts(observation, node),
+        );
+        let other_server_check = servers
+            .map_or(Ok(()), |(all, node)| check_other_server_ready(all, node, &leaving_hosts));
         guards.push(Guard::ControlPlane(other_server_check));
         guards.push(Guard::Voter(
             node.map_or(Ok(()), |node| check_quorum_without_node(cell, node, &leaving_hosts)),
@@ -116,15 +118,24 @@ fn check_unhealthy_limits(
     max_unhealthy: MaxUnhealthy,
     disruptions: &Disruptions,
 ) -> Result<(), String> {
-    let Some(observation) = observation else { return Err("The nodes have not been probed yet.".into()) };
+    let Some(observation) = observation else {
+        return Err("The nodes have not been probed yet.".into());
+    };
     if !observation.servers.is_answering() {
         return Err(format!(
             "No node is repaired while the API server is unavailable, because the result could not be checked: {}.",
             observation.servers.reason
         ));
     }
-    let Some(nodes) = &observation.nodes else { return Err("The nodes have not been read yet.".into()) };
-    check_group_unhealthy_limit((nodes, disruptions), "the cluster", max_unhealthy.cluster, |_| true)?;
+    let Some(nodes) = &observation.nodes else {
+        return Err("The nodes have not been read yet.".into());
+    };
+    check_group_unhealthy_limit(
+        (nodes, disruptions),
+        "the cluster",
+        max_unhealthy.cluster,
+        |_| true,
+    )?;
     match node.and_then(|node| node.node.zone.as_ref()) {
         Some(zone) => check_group_unhealthy_limit(
             (nodes, disruptions),
@@ -184,10 +195,14 @@ fn departing_hosts<'s>(
         .clone()
         .filter(|node| node.is_handled_externally())
         .filter_map(|node| node.host.as_ref());
-    let control_planes_are_nodes = repaired_node.is_some_and(|repaired_node| has_api_server(&observation.servers, repaired_node));
+    let control_planes_are_nodes = repaired_node
+        .is_some_and(|repaired_node| has_api_server(&observation.servers, repaired_node));
     let has_node = |host: &HostName| nodes.clone().any(|node| node.host.as_ref() == Some(host));
-    let control_plane_hosts = observation.servers.servers.iter().filter_map(|server| server.host.as_ref());
-    handled_externally.chain(control_plane_hosts.filter(|host| control_planes_are_nodes && !has_node(host))).collect()
+    let control_plane_hosts =
+        observation.servers.servers.iter().filter_map(|server| server.host.as_ref());
+    handled_externally
+        .chain(control_plane_hosts.filter(|host| control_planes_are_nodes && !has_node(host)))
+        .collect()
 }
 
 /// Whether the inventory has an API server on a node's host. The control plane label is not enough, because only some
@@ -197,7 +212,11 @@ fn has_api_server(servers: &Servers, node: &NodeState) -> bool {
 }
 
 /// Checks that another API server stays ready without this node.
-fn check_other_server_ready(servers: &Servers, node: &NodeState, leaving_hosts: &[&HostName]) -> NodeCheck {
+fn check_other_server_ready(
+    servers: &Servers,
+    node: &NodeState,
+    leaving_hosts: &[&HostName],
+) -> NodeCheck {
     if !node.node.control_plane && !has_api_server(servers, node) {
         return Ok(());
     }
@@ -232,7 +251,11 @@ fn check_other_server_ready(servers: &Servers, node: &NodeState, leaving_hosts: 
 }
 
 /// Checks that etcd keeps its quorum without the voters on the node's machine.
-fn check_quorum_without_node(cell: &Cell, node: &NodeState, leaving_hosts: &[&HostName]) -> NodeCheck {
+fn check_quorum_without_node(
+    cell: &Cell,
+    node: &NodeState,
+    leaving_hosts: &[&HostName],
+) -> NodeCheck {
     let (machines, place) = (cell.machines(), Place::of_node(node));
     if node.host.is_none() && node.node.control_plane && !cell.inventory().etcd.members.is_empty() {
         let text = "This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
@@ -259,13 +282,16 @@ fn check_quorum_without_node(cell: &Cell, node: &NodeState, leaving_hosts: &[&Ho
     let handled_externally = nodes
         .filter(|other| other.is_handled_externally() && !Arc::ptr_eq(&other.node, &node.node));
     let leaving_hosts = leaving_hosts.iter().filter(|host| Some(**host) != node.host.as_ref());
-    let departing =
-        handled_externally.map(Place::of_node).chain(leaving_hosts.map(|host| machines.place_of(host.as_str())));
+    let departing = handled_externally
+        .map(Place::of_node)
+        .chain(leaving_hosts.map(|host| machines.place_of(host.as_str())));
     let leaving_voters: Vec<_> =
         departing.flat_map(|it| machines.voters_at(it, judgement).names).collect();
     // A departing node may be assumed to run the same voter as this one, and then runs another.
-    let is_counted_twice = node_voters.is_assumed && node_voters.names.iter().any(|it| leaving_voters.contains(it));
-    let stays = |name: &MemberName| !node_voters.names.contains(&name) && !leaving_voters.contains(&name);
+    let is_counted_twice =
+        node_voters.is_assumed && node_voters.names.iter().any(|it| leaving_voters.contains(it));
+    let stays =
+        |name: &MemberName| !node_voters.names.contains(&name) && !leaving_voters.contains(&name);
     let live = judgement.voters.iter().filter(|it| is_alive(it) == Some(true) && stays(it)).count();
     let (live, all) = (live.saturating_sub(is_counted_twice.into()), judgement.voters.len());
     if live > all / 2 {

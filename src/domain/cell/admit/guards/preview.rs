@@ -101,12 +101,15 @@ impl ManualPlan<'_> {
         self.judge(&[], |facts| {
             let at_dispatch =
                 GuardInputs::at_dispatch(plan.destroys, plan.members_at_risk.clone(), &plan.steps);
-            let mut unattended =
-                cell.manual_plan_subject(plan, *now).component_guards(cell, /* approver_decides */ false);
+            let mut unattended = cell
+                .manual_plan_subject(plan, *now)
+                .component_guards(cell, /* approver_decides */ false);
             let inputs = GuardInputs { approver_decides: false, ..at_dispatch };
             unattended.extend(playbook_guards(cell, &inputs, cell.last_observation()));
-            let left_to_approver = unattended.iter().filter(|guard| !facts.playbook_guards.contains(guard));
-            let left_to_approver = left_to_approver.map(|guard| GuardResult::from_playbook_guard(guard, *now));
+            let left_to_approver =
+                unattended.iter().filter(|guard| !facts.playbook_guards.contains(guard));
+            let left_to_approver =
+                left_to_approver.map(|guard| GuardResult::from_playbook_guard(guard, *now));
             (guard_report::results(facts), left_to_approver.collect())
         })
     }

@@ -122,8 +122,10 @@ impl Cell {
         let capabilities = self.inventory().etcd.capabilities();
         let can_detect_removals =
             judgement.voters_current && capabilities.contains(&PlatformCapability::ControlMembers);
-        let missing =
-            judgement.members.iter().filter(move |(_, one)| can_detect_removals && one.started.is_none());
+        let missing = judgement
+            .members
+            .iter()
+            .filter(move |(_, one)| can_detect_removals && one.started.is_none());
         missing.filter_map(move |(member, _)| {
             let by = match self.state.last_membership_run(member) {
                 Some(run) if run.finished.is_none() => return None,
@@ -142,8 +144,10 @@ impl Cell {
     fn has_unexplained_departure(&self) -> bool {
         let Some(last_known) = self.probes.last_known.as_deref() else { return true };
         last_known.given_up.last().is_some_and(|(cluster, id)| {
-            let removed_it_to_rejoin = |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
-            *cluster == last_known.quorum_read.cluster_id && !self.state.runs.values().any(removed_it_to_rejoin)
+            let removed_it_to_rejoin =
+                |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
+            *cluster == last_known.quorum_read.cluster_id
+                && !self.state.runs.values().any(removed_it_to_rejoin)
         })
     }
 }

@@ -23,8 +23,9 @@ impl Cell {
         // Notes from the search for backups, such as a corrupt object or an unreachable bucket.
         let notes = run.steps.iter().filter_map(|(path, step_run)| {
             let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
-            let output =
-                step_run.output().filter(|_| is_note && history.precedes_survivor_choice(step_run))?;
+            let output = step_run
+                .output()
+                .filter(|_| is_note && history.precedes_survivor_choice(step_run))?;
             output["note"].as_str().map(str::to_owned)
         });
         let with_data =

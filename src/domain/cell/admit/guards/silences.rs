@@ -43,7 +43,9 @@ impl Cell {
                     let targets = &mut Arc::make_mut(&mut known).targets;
                     targets.entry(name.clone()).or_insert_with(|| labels.clone());
                 }
-                self.probes.unreadable_silences.take_if(|failure| failure.requested_at <= known.requested_at);
+                self.probes
+                    .unreadable_silences
+                    .take_if(|failure| failure.requested_at <= known.requested_at);
                 self.signals.silences = Some(known);
             }
             SilenceReading::Unreadable(failure) if is_latest(failure.requested_at) => {

@@ -151,7 +151,8 @@ impl Cell {
     fn unrestored_data_from_journal(&self) -> impl Iterator<Item = MovedMemberData<'_>> {
         let last_quorum_at = self.probes.last_known.as_deref().map(|last_known| last_known.at);
         let runs = self.state.runs.values();
-        let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > last_quorum_at);
+        let runs =
+            runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > last_quorum_at);
         let moved = runs.flat_map(|run| {
             parking::pending_cleanup_entries(run).into_iter().map(move |(key, _)| (run, key))
         });

@@ -110,7 +110,9 @@ fn earlier_match(
     let own_nodes = cluster.policy[index].nodes.as_ref();
     cluster.policy[..index].iter().position(|earlier| {
         playbook.map_or(earlier.playbooks.is_empty(), |name| earlier.has_playbook(name))
-            && earlier.nodes.as_ref().is_none_or(|earlier_nodes| own_nodes.is_some_and(|own_nodes| earlier_nodes.covers(own_nodes)))
+            && earlier.nodes.as_ref().is_none_or(|earlier_nodes| {
+                own_nodes.is_some_and(|own_nodes| earlier_nodes.covers(own_nodes))
+            })
     })
 }
 
@@ -121,10 +123,12 @@ fn playbook_warning(
 ) -> Option<(String, &'static str)> {
     let (entry, name) = (&cluster.policy[index], &playbook.name);
     let responses = rules.responses.values();
-    let mut using_responses = responses.filter(|one| one.ladder.iter().any(|rung| rung.playbook == *name));
-    let is_about_node =
-        takes_node(playbook) || using_responses.clone().any(|one| one.about == RepairComponent::Node);
-    let trigger = using_responses.next().map_or(Trigger::Manual(None), |one| Trigger::Schedule(Some(one)));
+    let mut using_responses =
+        responses.filter(|one| one.ladder.iter().any(|rung| rung.playbook == *name));
+    let is_about_node = takes_node(playbook)
+        || using_responses.clone().any(|one| one.about == RepairComponent::Node);
+    let trigger =
+        using_responses.next().map_or(Trigger::Manual(None), |one| Trigger::Schedule(Some(one)));
     let always_asks = ModeQuery { cluster, catalogue, playbook, trigger }.reason_to_always_ask();
     let remove = "remove it from this entry";
     let (cause, help) = if let Some(first) = earlier_match(cluster, index, Some(name)) {

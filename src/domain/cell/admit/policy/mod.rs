@@ -245,10 +245,12 @@ impl Cell {
         plan: &Plan,
         trigger: Trigger<'_>,
     ) -> ModeDecision {
-        let subject_node = run_subject.subject.node().filter(|_| run_subject.about == RepairComponent::Node);
+        let subject_node =
+            run_subject.subject.node().filter(|_| run_subject.about == RepairComponent::Node);
         let nodes = plan.nodes.keys().map(NodeName::as_str).chain(subject_node);
         let decision = self.decide_mode(plan.playbook.as_str(), trigger, nodes.clone());
-        let is_auto_without_policy = decision.mode == Mode::Auto && !decision.is_allowed_by_policy();
+        let is_auto_without_policy =
+            decision.mode == Mode::Auto && !decision.is_allowed_by_policy();
         if is_auto_without_policy && self.competes_with_karpenter(plan, nodes) {
             return ModeDecision::new(Mode::Propose, Decider::Engine("Karpenter manages the node"));
         }
@@ -274,7 +276,8 @@ impl Cell {
             .iter()
             .filter_map(|call| self.setup.catalogue.get(call.action.as_str()))
             .collect();
-        let pauses_controllers = specs.iter().any(|spec| spec.args.iter().any(|arg| arg.name == "despite"));
+        let pauses_controllers =
+            specs.iter().any(|spec| spec.args.iter().any(|arg| arg.name == "despite"));
         let deletes_node = specs.iter().any(|spec| spec.role == Some(Role::DeleteNode));
         let despite = plan.params.get("despite").and_then(Value::as_list).unwrap_or_default();
         let is_accepted = despite.iter().any(|name| name.as_str() == Some("karpenter"));

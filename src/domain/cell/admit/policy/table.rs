@@ -144,7 +144,11 @@ impl ModeQuery<'_> {
     }
 
     /// Adds what the run itself will find: that it has nothing to ask about, or a risk that is always there.
-    fn adjust_for_run_checks(&self, decision: ModeDecision, response: Option<&Response>) -> ModeDecision {
+    fn adjust_for_run_checks(
+        &self,
+        decision: ModeDecision,
+        response: Option<&Response>,
+    ) -> ModeDecision {
         let Self { cluster, playbook, .. } = *self;
         let changes_nothing = playbook.destroys == DestructionLevel::Nothing
             && playbook.summary.approval_sections.is_empty()
@@ -152,7 +156,8 @@ impl ModeQuery<'_> {
         if decision.mode == Mode::Propose && changes_nothing {
             return ModeDecision::new(Mode::Auto, Decider::Engine("it changes nothing"));
         }
-        let is_outage = response.is_some_and(|one| Impact::of_response(&one.name) == Impact::Outage);
+        let is_outage =
+            response.is_some_and(|one| Impact::of_response(&one.name) == Impact::Outage);
         let voters = Some(cluster.etcd.members.len()).filter(|count| *count > 0);
         let risks = DefragmentationRisks::find(cluster, &decision, is_outage, voters);
         let defragments =

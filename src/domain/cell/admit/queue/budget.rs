@@ -177,7 +177,10 @@ impl<'c> BudgetUsage<'c> {
     }
 
     /// Those of `nodes` that do not count against the budget yet.
-    fn not_yet_counted<'n>(&self, nodes: &'n BTreeSet<NodeName>) -> impl Iterator<Item = &'n NodeName> {
+    fn not_yet_counted<'n>(
+        &self,
+        nodes: &'n BTreeSet<NodeName>,
+    ) -> impl Iterator<Item = &'n NodeName> {
         nodes.iter().filter(|name| !self.counted.contains_key(name))
     }
 

@@ -162,8 +162,9 @@ impl Cell {
     pub(in crate::cell) fn is_wide_repair_queued(&self) -> bool {
         let overtakable = self.queue.waiting.iter().filter(|entry| entry.may_be_overtaken);
         let overtakable: BTreeSet<Waiter> = overtakable.map(|entry| entry.waiter).collect();
-        self.queued_requests()
-            .any(|(waiter, request)| request.scope.locks_cluster_or_control_plane() && !overtakable.contains(&waiter))
+        self.queued_requests().any(|(waiter, request)| {
+            request.scope.locks_cluster_or_control_plane() && !overtakable.contains(&waiter)
+        })
     }
 
     /// Works out which queued incidents and runs may start now, and why the others wait.
@@ -262,13 +263,23 @@ impl<'c> Allocation<'c> {
         let mut allocation =
             Self { cell, open, ahead: Vec::new(), working: BTreeMap::new(), budget };
         for one in open.iter().filter(|one| one.holds_locks && !one.run.waits_for_operator()) {
-            allocation.count_as_working(&one.request, one.will_act(), cell.counts_towards_concurrency(one.run));
+            allocation.count_as_working(
+                &one.request,
+                one.will_act(),
+                cell.counts_towards_concurrency(one.run),
+            );
         }
         allocation
     }
 
-    fn count_as_working(&mut self, request: &'c RunRequest, will_act: bool, counts_towards_concurrency: bool) {
-        *self.working.entry(&request.subject.response).or_default() += usize::from(counts_towards_concurrency);
+    fn count_as_working(
+        &mut self,
+        request: &'c RunRequest,
+        will_act: bool,
+        counts_towards_concurrency: bool,
+    ) {
+        *self.working.entry(&request.subject.response).or_default() +=
+            usize::from(counts_towards_concurrency);
         if will_act {
             self.budget.reserve(&request.scope.disrupts, request.is_unattended);
         }

@@ -112,7 +112,9 @@ impl OpenRun<'_> {
             (request.shares_subject_with(&self.request) && !is_overtaken())
                 .then_some(Wait::Subject(self.run.id))
         };
-        self.blocks_by_lock(request).or_else(subject_wait).filter(|_| !self.lets_backup_pass(request))
+        self.blocks_by_lock(request)
+            .or_else(subject_wait)
+            .filter(|_| !self.lets_backup_pass(request))
     }
 
     /// A backup only reads the cluster, so it passes a request that has changed nothing, even one that holds locks.

@@ -100,14 +100,8 @@ impl RunExecutor<'_> {
             let place = CallSite::Reading(format!("{path}: preview"), now);
             let key = CallKey { run: run.id, place: place.clone() };
             let phase = CallPhase::Before;
-            let request = ActionCallRequest {
-                key,
-                call,
-                phase,
-                timeout,
-                begin_by: None,
-                stale_at: None,
-            };
+            let request =
+                ActionCallRequest { key, call, phase, timeout, begin_by: None, stale_at: None };
             self.draft.effects.push(Effect::Call(Box::new(request)));
             previews.requested.insert(place, previews.results.len());
             previews.results.push((path, None));

@@ -83,7 +83,8 @@ impl Cell {
         let risks = DefragmentationRisks::find(self.inventory(), &decision, is_full, voters);
         let mut disks = judgement.members.values().filter_map(|member| member.storage);
         let is_free_space_scraped = disks.all(|it| it.disk_free_bytes.is_some());
-        let space = if is_free_space_scraped { SCRAPED_SPACE_MESSAGE } else { UNKNOWN_SPACE_MESSAGE };
+        let space =
+            if is_free_space_scraped { SCRAPED_SPACE_MESSAGE } else { UNKNOWN_SPACE_MESSAGE };
         let reasons = [
             risks.is_space_unknown.then_some(space),
             risks.has_few_voters.then_some(FEW_VOTERS_MESSAGE),

@@ -51,8 +51,13 @@ impl RunExecutor<'_> {
         if !reasons.is_empty() && open_request.reasons.is_empty() {
             return None;
         }
-        let mut renewed =
-            self.build_approval_request(run, at, &probe, chosen.as_ref(), (digest, &open_request.show));
+        let mut renewed = self.build_approval_request(
+            run,
+            at,
+            &probe,
+            chosen.as_ref(),
+            (digest, &open_request.show),
+        );
         renewed.reasons.clone_from(&open_request.reasons);
         renewed.objections.clone_from(&open_request.objections);
         renewed.changes.clone_from(&open_request.changes);
@@ -67,9 +72,12 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
     ) -> MadeProgress {
-        let open_request =
-            run.approval_request.as_ref().filter(|_| run.is_awaiting_approval() && run.point_of_no_return.is_none());
-        let has_expired = open_request.is_some_and(|(_, request)| self.is_due_else_schedule(request.until));
+        let open_request = run
+            .approval_request
+            .as_ref()
+            .filter(|_| run.is_awaiting_approval() && run.point_of_no_return.is_none());
+        let has_expired =
+            open_request.is_some_and(|(_, request)| self.is_due_else_schedule(request.until));
         if has_expired {
             self.cancel(run.id, EXPIRY_MESSAGE);
         }

@@ -77,9 +77,11 @@ impl RunExecutor<'_> {
         match self.request_or_check_approval(run, at, show) {
             ApprovalStatus::Given { digest, mut reachable } => {
                 let request = run.approval_request.iter().filter(|(step, _)| *step == at.path);
-                reachable.extend(request.flat_map(|(_, request)| request.reachable.iter().cloned()));
+                reachable
+                    .extend(request.flat_map(|(_, request)| request.reachable.iter().cloned()));
                 let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
-                let is_operator_approved = run.approval.is_some() && step_made_last_request(run, at);
+                let is_operator_approved =
+                    run.approval.is_some() && step_made_last_request(run, at);
                 let output = [
                     ("digest", Value::str(digest)),
                     ("reachable", Value::list(reachable)),
@@ -159,11 +161,17 @@ impl RunExecutor<'_> {
         PreviewedChanges { changes, failures }: PreviewedChanges,
     ) {
         if let Some((_, failure)) = failures.iter().find(|(step, _)| *step == at.path) {
-            return self.record_failed_attempt(run.id, &at.path, failure.clone(), /* failed_before_start */ true);
+            return self.record_failed_attempt(
+                run.id,
+                &at.path,
+                failure.clone(),
+                /* failed_before_start */ true,
+            );
         }
         let chosen = Self::chosen_survivor(run);
         let digest = digest_with_changes(self.state_digest(run, probe, chosen.as_ref()), &changes);
-        let mut request = self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
+        let mut request =
+            self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
         (request.reasons, request.changes) = (reasons, changes);
         request.objections = self.shown_objections(run, probe, chosen.as_ref());
         if let Some(summary) = &mut request.summary {
@@ -207,7 +215,8 @@ impl RunExecutor<'_> {
         }
         let stop = (Stopped, cell.reason_to_ask_after_stop(run.incident, &run.plan, now));
         let budget = (Budget, self.draft.reason_to_ask_for_disruption(run));
-        let decision = self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false);
+        let decision =
+            self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false);
         let main_reason = if let Some(reason) = decision.reason {
             let response =
                 self.draft.cell.run_response_and_subject(run).map(|(it, _)| it.name.clone());
@@ -231,13 +240,17 @@ impl RunExecutor<'_> {
     pub(super) fn denial_in_this_outage(&self, run: &Run) -> Option<&(String, String)> {
         let incident = self.draft.incident(run.incident?)?;
         // Include manual runs that started before the first alert.
-        let last_quorum_at = self.draft.cell.probes.last_known.as_ref().map(|last_known| last_known.at);
+        let last_quorum_at =
+            self.draft.cell.probes.last_known.as_ref().map(|last_known| last_known.at);
         let since = last_quorum_at.map_or(incident.opened_at, |at| at.min(incident.opened_at));
         let runs = self.draft.cell.state.runs.values().rev().filter(|other| {
             other.incident.map_or(other.started_at >= since, |id| id == incident.id)
         });
         let mut same_playbook = runs.filter(|other| other.plan.playbook == run.plan.playbook);
-        same_playbook.find(|other| other.denied.is_some() || other.approval.is_some())?.denied.as_ref()
+        same_playbook
+            .find(|other| other.denied.is_some() || other.approval.is_some())?
+            .denied
+            .as_ref()
     }
 
     /// Why the guards for the run's subject, such as a node, would block the run now, most important reason first. If
@@ -262,11 +275,14 @@ impl RunExecutor<'_> {
         chosen: Option<&SurvivorChoice>,
     ) -> Vec<NodeObjection> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let auto_mode_decision = (Mode::from(run.mode) == Mode::Auto)
-            .then(|| self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false));
-        let guards = cell.subject_of_run(run).guards_during_run(cell, run, /* is_approved */ false);
-        let shown =
-            guards.iter().filter(|it| auto_mode_decision.is_none() || it.blocking_decision(now) == auto_mode_decision);
+        let auto_mode_decision = (Mode::from(run.mode) == Mode::Auto).then(|| {
+            self.guard_decision(run, probe, chosen, /* skip_approver_guards */ false)
+        });
+        let guards =
+            cell.subject_of_run(run).guards_during_run(cell, run, /* is_approved */ false);
+        let shown = guards.iter().filter(|it| {
+            auto_mode_decision.is_none() || it.blocking_decision(now) == auto_mode_decision
+        });
         shown.filter_map(|guard| Some(guard.node_objection()?.0.clone())).collect()
     }
 
@@ -274,7 +290,8 @@ impl RunExecutor<'_> {
     /// after the run's last step. Accepting an approval needs one from after the approval was given.
     fn earliest_approval_probe_time(&self, run: &Run, at: &LocatedStep<'_>) -> Time {
         let approved_at = run.approval.as_ref().map(|approval| approval.at);
-        let last_step_at = run.steps.values().map(|step_run| step_run.at).max().unwrap_or(run.started_at);
+        let last_step_at =
+            run.steps.values().map(|step_run| step_run.at).max().unwrap_or(run.started_at);
         let own_approval_at = approved_at.filter(|_| step_made_last_request(run, at));
         own_approval_at.unwrap_or(last_step_at).max(self.work.readings_valid_from)
     }
@@ -295,7 +312,8 @@ impl RunExecutor<'_> {
         let probe = probe.ok_or_else(|| refused("The cluster could not be probed.".into()))?;
         let chosen = Self::chosen_survivor(run);
         let digest = self.approval_digest(run, probe, chosen.as_ref());
-        let loss_upper_bound = self.estimate_loss(chosen.as_ref()).and_then(|loss| loss.upper.max_revisions());
+        let loss_upper_bound =
+            self.estimate_loss(chosen.as_ref()).and_then(|loss| loss.upper.max_revisions());
         match (run.effective_approval(), Mode::from(run.mode)) {
             (Some(approval), _) => {
                 if approval.digest != digest {
@@ -314,7 +332,12 @@ impl RunExecutor<'_> {
                     )));
                 }
                 self.refuse_undisclosed_retained_data(run, probe)?;
-                self.recheck_guards(run, probe, chosen.as_ref(), /* skip_approver_guards */ true)
+                self.recheck_guards(
+                    run,
+                    probe,
+                    chosen.as_ref(),
+                    /* skip_approver_guards */ true,
+                )
             }
             (None, Mode::Auto) => {
                 if run.last_approval_digest().is_some_and(|before| before != digest) {
@@ -322,7 +345,12 @@ impl RunExecutor<'_> {
                         "The survivor or the members have changed since the guards passed.".into(),
                     ));
                 }
-                self.recheck_guards(run, probe, chosen.as_ref(), /* skip_approver_guards */ false)
+                self.recheck_guards(
+                    run,
+                    probe,
+                    chosen.as_ref(),
+                    /* skip_approver_guards */ false,
+                )
             }
             (None, Mode::Observe | Mode::Propose) => {
                 Err(refused("The run has not been approved.".into()))
@@ -337,10 +365,12 @@ impl RunExecutor<'_> {
         run: &Run,
         probe: &Observation,
     ) -> Result<(), Failure> {
-        let rebuild_request = run.approval_request.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
+        let rebuild_request =
+            run.approval_request.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
         let Some((_, request)) = rebuild_request else { return Ok(()) };
         let mut unrestored = self.draft.cell.unrestored_data(probe).into_iter();
-        let Some(data) = unrestored.find(|data| !request.quarantined_members.contains(data.member)) else {
+        let Some(data) = unrestored.find(|data| !request.quarantined_members.contains(data.member))
+        else {
             return Ok(());
         };
         let text = format!(
@@ -383,10 +413,18 @@ impl RunExecutor<'_> {
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
             approver_decides: skip_approver_guards,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
-            despite_pause: run.plan.manual_or_scheduled.as_ref().and_then(|request| request.overridden_pause.clone()),
+            despite_pause: run
+                .plan
+                .manual_or_scheduled
+                .as_ref()
+                .and_then(|request| request.overridden_pause.clone()),
             despite_maintenance: run.plan.overridden_maintenance_end(),
             only_reads: false, // A read-only playbook never requests approval.
-            component_guards: run_subject.guards_during_run(&self.draft.cell, run, skip_approver_guards),
+            component_guards: run_subject.guards_during_run(
+                &self.draft.cell,
+                run,
+                skip_approver_guards,
+            ),
         };
         guards::active_run_decision(
             &self.draft.cell,
@@ -399,7 +437,13 @@ impl RunExecutor<'_> {
 
     /// The current loss estimate for a rebuild from the chosen survivor.
     pub(super) fn estimate_loss(&self, chosen: Option<&SurvivorChoice>) -> Option<Loss> {
-        let SurvivorChoice { data: surviving_data, may_have_other_history: may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
+        let SurvivorChoice {
+            data: surviving_data,
+            may_have_other_history: may_be_foreign,
+            newer_backup,
+            has_v2_keys,
+            ..
+        } = chosen?;
         let cell = &self.draft.cell;
         let mut loss = if *may_be_foreign {
             Loss::with_unknown_bounds(surviving_data)
@@ -412,8 +456,11 @@ impl RunExecutor<'_> {
         // Data that an earlier run moved aside may hold any number of writes, so the loss has no upper bound. Once this
         // run has fenced the member, probes no longer show that data, so also use the locations recorded in the
         // approval request.
-        let loss_in_request =
-            cell.state.runs.get(&self.run).and_then(|run| run.approval_request.as_ref()?.1.loss.as_ref());
+        let loss_in_request = cell
+            .state
+            .runs
+            .get(&self.run)
+            .and_then(|run| run.approval_request.as_ref()?.1.loss.as_ref());
         loss.locations = cell.unrestored_data_locations();
         loss.locations.extend(loss_in_request.into_iter().flat_map(|loss| loss.locations.clone()));
         if !loss.locations.is_empty() {
@@ -457,7 +504,8 @@ impl RunExecutor<'_> {
                 .or_else(|| self.draft.cell.probes.last_known.as_ref()?.versions.get(name).cloned())
         };
         let members = probe.evidence.members.iter();
-        let versions = members.filter_map(|(name, readings)| Some((name.clone(), version(name, readings)?)));
+        let versions =
+            members.filter_map(|(name, readings)| Some((name.clone(), version(name, readings)?)));
         let unknown_epoch = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
         digest::approval_digest(
             &probe.judgement,

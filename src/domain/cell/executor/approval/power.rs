@@ -23,7 +23,10 @@ impl Cell {
         }
         let mut hosts: Vec<_> = run.plan.locked_hosts().collect();
         if hosts.is_empty() {
-            hosts.extend(self.unreachable_member_hosts().filter(|host| !self.is_exempt_from_power_off(host, now)));
+            hosts.extend(
+                self.unreachable_member_hosts()
+                    .filter(|host| !self.is_exempt_from_power_off(host, now)),
+            );
         }
         hosts.retain(|host| self.machines().power_of(host.as_str()).is_some());
         hosts

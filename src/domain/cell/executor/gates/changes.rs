@@ -22,13 +22,15 @@ impl StepGates<'_, '_> {
         let Self { run, at, .. } = self;
         // A retry has the state of the first attempt, which has passed.
         let is_first_attempt = run.steps.get(&at.path).is_none_or(|step_run| !step_run.started);
-        let Some(mut change) = is_first_attempt.then(|| ObjectChange::in_state(before)).flatten() else {
+        let Some(mut change) = is_first_attempt.then(|| ObjectChange::in_state(before)).flatten()
+        else {
             return Ok(before.clone());
         };
         let approved_request = run.approval_request.as_ref().filter(|_| run.approval.is_some());
         let approved_change = run.approved_change(&at.path);
         if change.deletes.is_none() {
-            let approved_change = approved_change.filter(|_| run.last_own_change(&change.uid).is_none());
+            let approved_change =
+                approved_change.filter(|_| run.last_own_change(&change.uid).is_none());
             let edit = run
                 .find_edit_since_read(&change)
                 .or_else(|| change.find_edit_since_request(approved_change?));
@@ -65,7 +67,10 @@ impl StepGates<'_, '_> {
         let spec = self.executor.draft.cell.setup.catalogue.get(self.action.action.as_str());
         let is_deletion =
             spec.is_some_and(|it| it.describes_change && it.output.field(DELETED_FIELD).is_some());
-        let has_requested_approval = run.approval_request.as_ref().is_some_and(|(requesting_step, _)| *requesting_step == self.at.path);
+        let has_requested_approval = run
+            .approval_request
+            .as_ref()
+            .is_some_and(|(requesting_step, _)| *requesting_step == self.at.path);
         let has_cleanup = !step.undo.is_empty() || !step.finally.is_empty();
         is_deletion && !has_requested_approval && !has_cleanup && !step.irreversible
     }

@@ -28,7 +28,8 @@ impl StepGates<'_, '_> {
     pub(super) fn check_fence(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
         let was_started = run.steps.get(&at.path).is_some_and(|step_run| step_run.started);
-        let needs_recheck = action.traits.fences || (action.traits.returns_member_to_service && was_started);
+        let needs_recheck =
+            action.traits.fences || (action.traits.returns_member_to_service && was_started);
         if !needs_recheck || !(was_started || self.executor.work.was_interrupted) {
             return Ok(());
         }
@@ -116,7 +117,8 @@ impl StepGates<'_, '_> {
             return Ok(());
         }
         let not_before = self.executor.freshness_cutoff();
-        let Some(probe) = self.executor.probe_since(run, not_before).ok_or(GateBlocked::Waiting)? else {
+        let Some(probe) = self.executor.probe_since(run, not_before).ok_or(GateBlocked::Waiting)?
+        else {
             return Ok(());
         };
         let Some(why) = self.executor.unresponsive_fenced_host_message(run, &probe) else {
@@ -173,7 +175,8 @@ impl RunExecutor<'_> {
         let is_sufficient = |probe: &Observation| {
             let matches_digest = |digest| self.matches_approval_digest(run, probe, digest);
             is_conclusive(probe)
-                || (!probe.judgement.is_unknown() && run.last_approval_digest().is_none_or(matches_digest))
+                || (!probe.judgement.is_unknown()
+                    && run.last_approval_digest().is_none_or(matches_digest))
         };
         if is_cancellable_rebuild(run) && !probe.as_deref().is_some_and(is_sufficient) {
             let reason =

@@ -125,9 +125,17 @@ impl StepGates<'_, '_> {
         let reason_not_to_begin = || {
             let draft = &self.executor.draft;
             let missed_window = || draft.cell.missed_window_reason(run, draft.now);
-            self.executor.why_paused_or_observing(run).or_else(missed_window).filter(|_| is_first_change)
+            self.executor
+                .why_paused_or_observing(run)
+                .or_else(missed_window)
+                .filter(|_| is_first_change)
         };
-        let Some(why) = self.executor.why_run_is_unwanted(run).or_else(mode_change_reason).or_else(reason_not_to_begin) else {
+        let Some(why) = self
+            .executor
+            .why_run_is_unwanted(run)
+            .or_else(mode_change_reason)
+            .or_else(reason_not_to_begin)
+        else {
             return Ok(());
         };
         self.executor.cancel(run.id, &why);

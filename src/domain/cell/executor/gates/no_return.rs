@@ -31,11 +31,12 @@ impl StepGates<'_, '_> {
     /// first attempt.
     pub(super) fn check_no_second_cluster(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, .. } = *self;
-        let is_retry_of_rebuilt_start = run.point_of_no_return.as_ref() == Some(&at.path) && run.built_cluster_id.is_some();
+        let is_retry_of_rebuilt_start =
+            run.point_of_no_return.as_ref() == Some(&at.path) && run.built_cluster_id.is_some();
         let step_run = run.steps.get(&at.path).filter(|_| is_retry_of_rebuilt_start);
-        let Some((first_attempt_at, survivor)) =
-            step_run.and_then(|step_run| Some((step_run.started_at, RunExecutor::chosen_survivor(run)?.member)))
-        else {
+        let Some((first_attempt_at, survivor)) = step_run.and_then(|step_run| {
+            Some((step_run.started_at, RunExecutor::chosen_survivor(run)?.member))
+        }) else {
             return Ok(());
         };
         let why = match self

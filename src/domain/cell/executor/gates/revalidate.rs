@@ -52,18 +52,30 @@ impl StepGates<'_, '_> {
             run.approval.is_some()
                 && run.last_approval_digest().is_none()
                 && !run.has_changed(ChangeScope::affects_cluster)
-                && !self.executor.draft.cell.subject_of_run(run).about.is_repaired_through_kubernetes()
+                && !self
+                    .executor
+                    .draft
+                    .cell
+                    .subject_of_run(run)
+                    .about
+                    .is_repaired_through_kubernetes()
         };
-        if !changes_cluster(at.step) || !(self.executor.work.was_interrupted || was_approved_without_step()) {
+        if !changes_cluster(at.step)
+            || !(self.executor.work.was_interrupted || was_approved_without_step())
+        {
             return Ok(());
         }
-        let step_runs =
-            || run.steps.iter().filter_map(|(path, step_run)| Some((path, step_run, run.plan.step(path)?)));
+        let step_runs = || {
+            run.steps
+                .iter()
+                .filter_map(|(path, step_run)| Some((path, step_run, run.plan.step(path)?)))
+        };
         let started_changes = step_runs().filter(|(_, step_run, step)| {
             step_run.started && step_run.status != StepStatus::Disproved && changes_cluster(step)
         });
         let last_started_change = started_changes.map(|(_, step_run, _)| step_run.order).max();
-        let finished_changes = step_runs().filter(|(_, step_run, step)| step_run.output().is_some() && changes_cluster(step));
+        let finished_changes = step_runs()
+            .filter(|(_, step_run, step)| step_run.output().is_some() && changes_cluster(step));
         let last_finished_change = finished_changes.map(|(_, step_run, _)| step_run.order).max();
         let is_stale_reading = |(_, step_run, step): (_, &StepRun, &Step)| {
             let has_read = matches!(step.kind, StepKind::Action(_)) && step_run.output().is_some();
@@ -71,7 +83,8 @@ impl StepGates<'_, '_> {
                 && Some(step_run.order) > last_finished_change
                 && self.executor.draft.now.since(step_run.at) > HOST_READING_AGE_MAX
         };
-        if at.step.irreversible && is_cancellable_rebuild(run) && step_runs().any(is_stale_reading) {
+        if at.step.irreversible && is_cancellable_rebuild(run) && step_runs().any(is_stale_reading)
+        {
             self.executor.cancel(run.id, STALE_HOST_CHECKS_MESSAGE);
             return Err(GateBlocked::Changed);
         }
@@ -84,10 +97,13 @@ impl StepGates<'_, '_> {
             .map(|approval| approval.at)
             .fold(self.executor.freshness_cutoff(), Time::max)
             .min(self.executor.draft.now);
-        for (path, step_run, step) in step_runs().filter(|(_, step_run, _)| Some(step_run.order) > last_started_change) {
+        for (path, step_run, step) in
+            step_runs().filter(|(_, step_run, _)| Some(step_run.order) > last_started_change)
+        {
             let earlier = LocatedStep { path: path.clone(), step };
-            let Some(message) =
-                step_run.output().map_or(Ok(None), |_| self.reevaluate_step(&earlier, not_before))?
+            let Some(message) = step_run
+                .output()
+                .map_or(Ok(None), |_| self.reevaluate_step(&earlier, not_before))?
             else {
                 continue;
             };

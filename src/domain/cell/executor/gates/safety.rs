@@ -27,7 +27,8 @@ impl StepGates<'_, '_> {
         let result =
             self.executor.evaluate_rule(run, (&at.path, CHECK_TIMEOUT), &subject, |facts| {
                 checks.iter().try_for_each(|check| check.evaluate(facts))?;
-                let position = member_needing_wal.map(|member| facts.read(SafetyRead::Wal(member.to_owned())));
+                let position =
+                    member_needing_wal.map(|member| facts.read(SafetyRead::Wal(member.to_owned())));
                 Ok(position.transpose()?.and_then(Value::from_json))
             });
         match result.ok_or(GateBlocked::Waiting)? {
@@ -37,7 +38,9 @@ impl StepGates<'_, '_> {
             }
             Err(failure) => {
                 self.drop_prepared_call();
-                self.executor.record_failed_attempt(run.id, &at.path, failure, /* failed_before_start */ true);
+                self.executor.record_failed_attempt(
+                    run.id, &at.path, failure, /* failed_before_start */ true,
+                );
                 Err(GateBlocked::Changed)
             }
         }

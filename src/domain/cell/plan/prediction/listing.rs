@@ -91,7 +91,12 @@ impl<'a> Lister<'a> {
         title: &str,
         flags: &ListedCommand,
     ) {
-        let call = Call::new(action.action.clone(), scope.args_with_placeholders(action), self.id, Time(0));
+        let call = Call::new(
+            action.action.clone(),
+            scope.args_with_placeholders(action),
+            self.id,
+            Time(0),
+        );
         let mut commands = self.cell.setup.commands.commands(&call);
         // A change that has no equivalent command is shown by the name of its action.
         if commands.is_empty() && self.is_preview && action.traits.changes.affects_cluster() {
@@ -128,7 +133,8 @@ fn describe_condition(when: Option<&Expr>) -> String {
 /// Whether a condition is false if `steps` promote the learner `params.member`, but not if it stays a learner.
 fn follows_only_failed_join(when: &Expr, steps: &[Step], scope: &Scope) -> bool {
     let promotes = collect_action_calls(steps).iter().any(|call| call.traits.promotes);
-    let member = scope.with_placeholders.values.get("params").and_then(|params| params.get("member"));
+    let member =
+        scope.with_placeholders.values.get("params").and_then(|params| params.get("member"));
     let Some(name) = member.and_then(Value::as_str).filter(|_| promotes) else { return false };
     let is_false = |is_promoted: bool| {
         let voters = Value::list(is_promoted.then(|| Value::str(name)).into_iter().collect());

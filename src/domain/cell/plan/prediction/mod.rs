@@ -66,8 +66,10 @@ pub(in crate::cell) fn predict_remaining(
 ) -> Prediction {
     let mut walker = Walker { run: Some((run, from)), ..Walker::new(cell, &run.plan, run.id) };
     // The innermost playbook comes first, then its callers.
-    let enclosing_scopes = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
-    for path in enclosing_scopes.filter(|path| path.is_root() || run.call_params.contains_key(path)) {
+    let enclosing_scopes =
+        (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
+    for path in enclosing_scopes.filter(|path| path.is_root() || run.call_params.contains_key(path))
+    {
         let mut values = values::variables_in_scope(run, &path);
         add_etcd_variables(&mut values, probe);
         walker.walk_steps(
@@ -107,8 +109,7 @@ fn expected_survivor(plan: &Plan, cell: &Cell) -> Option<(String, Value)> {
 }
 
 fn find_choose_survivor_step(steps: &[Step]) -> Option<&Step> {
-    let chooses =
-        |step: &Step| matches!(&step.kind, StepKind::Action(action) if action.traits.selects_survivor);
+    let chooses = |step: &Step| matches!(&step.kind, StepKind::Action(action) if action.traits.selects_survivor);
     steps.iter().find_map(|step| {
         if chooses(step) { Some(step) } else { find_choose_survivor_step(nested_steps(step)?) }
     })

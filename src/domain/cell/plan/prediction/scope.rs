@@ -83,7 +83,8 @@ impl Scope {
         with: &BTreeMap<String, Arg>,
         params: &[Param],
     ) -> Self {
-        let (mut known, mut with_placeholders, mut placeholder_params) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut known, mut with_placeholders, mut placeholder_params) =
+            (Vec::new(), Vec::new(), BTreeSet::new());
         for param in params {
             let (name, arg) = (param.name.as_str(), with.get(&param.name));
             let given = arg.map(|arg| self.value_with_placeholders(name, arg));
@@ -95,8 +96,12 @@ impl Scope {
             }
             with_placeholders.push((name, value));
         }
-        let mut inner =
-            Self { never_set: missing_alert(plan), placeholder_params, items: Vec::new(), ..self.clone() };
+        let mut inner = Self {
+            never_set: missing_alert(plan),
+            placeholder_params,
+            items: Vec::new(),
+            ..self.clone()
+        };
         inner.known.values.insert("params".into(), Value::map(known));
         inner.with_placeholders.values.insert("params".into(), Value::map(with_placeholders));
         inner
@@ -115,7 +120,9 @@ impl Scope {
     }
 
     pub(super) fn is_ruled_out(&self, when: Option<&Expr>) -> bool {
-        when.is_some_and(|when| self.has_final_value(when) && when.eval_bool(&self.with_placeholders) == Ok(false))
+        when.is_some_and(|when| {
+            self.has_final_value(when) && when.eval_bool(&self.with_placeholders) == Ok(false)
+        })
     }
 
     /// A condition, unless it is already decided.
@@ -127,7 +134,9 @@ impl Scope {
         let is_unknown_until_run = |path: &str| match path.split('.').next().unwrap_or_default() {
             "params" => self.placeholder_params.contains(path),
             root => {
-                root != "cluster" && !PROBE_VARIABLES.contains(&root) && !self.never_set.contains(path)
+                root != "cluster"
+                    && !PROBE_VARIABLES.contains(&root)
+                    && !self.never_set.contains(path)
             }
         };
         let mut trace = expr.trace(&self.known, &is_unknown_until_run);
@@ -150,21 +159,26 @@ impl Scope {
     }
 
     pub(super) fn args_with_placeholders(&self, call: &ActionCall) -> BTreeMap<String, Value> {
-        call.args.iter().map(|(name, arg)| (name.clone(), self.value_with_placeholders(name, arg))).collect()
+        call.args
+            .iter()
+            .map(|(name, arg)| (name.clone(), self.value_with_placeholders(name, arg)))
+            .collect()
     }
 
     /// Evaluates an argument. An unknown part becomes a placeholder without hiding the other parts.
     fn value_with_placeholders(&self, name: &str, arg: &Arg) -> Value {
         match arg {
             Arg::Literal(value) => value.clone(),
-            Arg::Template(template) | Arg::Escaped(_, template) => {
-                arg.fill(&self.with_placeholders).unwrap_or_else(|_| placeholder(name, template, &self.items))
-            }
-            Arg::List(items) => {
-                Value::list(items.iter().map(|item| self.value_with_placeholders(name, item)).collect())
-            }
+            Arg::Template(template) | Arg::Escaped(_, template) => arg
+                .fill(&self.with_placeholders)
+                .unwrap_or_else(|_| placeholder(name, template, &self.items)),
+            Arg::List(items) => Value::list(
+                items.iter().map(|item| self.value_with_placeholders(name, item)).collect(),
+            ),
             Arg::Map(fields) => Value::map(
-                fields.iter().map(|(key, field)| (key.as_str(), self.value_with_placeholders(key, field))),
+                fields
+                    .iter()
+                    .map(|(key, field)| (key.as_str(), self.value_with_placeholders(key, field))),
             ),
         }
     }

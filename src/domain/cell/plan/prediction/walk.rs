@@ -50,14 +50,16 @@ impl<'a> Walker<'a> {
             if self.run.is_some_and(|(run, from)| run.steps.contains_key(&path) && *from != path) {
                 continue; // Already started.
             }
-            let outcome_index = scope.predicts_outcomes.then(|| self.outcomes.add(step, &path, scope));
+            let outcome_index =
+                scope.predicts_outcomes.then(|| self.outcomes.add(step, &path, scope));
             if !scope.is_ruled_out(step.when.as_ref()) {
                 let is_new_phase =
                     std::mem::replace(&mut phase, step.phase.as_ref()) != step.phase.as_ref();
                 self.lister.heading =
                     step.phase.clone().filter(|_| is_new_phase).or(self.lister.heading.take());
                 let mut inner = scope.clone();
-                inner.predicts_outcomes = outcome_index.is_some_and(|outcome_index| self.outcomes.may_run(outcome_index));
+                inner.predicts_outcomes =
+                    outcome_index.is_some_and(|outcome_index| self.outcomes.may_run(outcome_index));
                 inner.is_conditional |= scope.undecided_condition(step.when.as_ref()).is_some();
                 self.walk_step(step, &path, inner);
             }
@@ -165,7 +167,8 @@ impl<'a> Walker<'a> {
             let key = EntryKey { step: path.clone(), list: CleanupList::Finally, index };
             let has_begun = self.run.is_some_and(|(run, _)| run.cleanup_entries.contains_key(&key));
             if !has_begun && !scope.is_ruled_out(entry.when.as_ref()) {
-                let of_step = scope.undecided_condition(step.when.as_ref()).filter(|_| step_run.is_none());
+                let of_step =
+                    scope.undecided_condition(step.when.as_ref()).filter(|_| step_run.is_none());
                 let when = scope.undecided_condition(entry.when.as_ref()).or(of_step);
                 self.lister.add_cleanup((&entry.call, when), (steps, path), scope);
             }

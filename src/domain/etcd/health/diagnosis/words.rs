@@ -37,7 +37,8 @@ pub(super) fn format_clock_offset(ahead_ms: i64) -> String {
         600..86_400 => 60,
         86_400.. => 3_600,
     };
-    let span = format_duration(Duration::from_secs((seconds + precision / 2) / precision * precision));
+    let span =
+        format_duration(Duration::from_secs((seconds + precision / 2) / precision * precision));
     let side = if ahead_ms < 0 { "behind" } else { "ahead" };
     format!("{span} {side}")
 }
@@ -74,8 +75,12 @@ pub(super) fn describe_failed_connections(
         ),
         ConnectionGroup::Towards(from, to) => {
             let (who, addresses) = (join_names(from), format_peer_addresses(cluster, to));
-            let reverse_note = if is_reverse_open { ", although the reverse direction works" } else { "" };
-            format!("{who} {} reach the peer port of {addresses}{reverse_note}", do_or_does_not(from))
+            let reverse_note =
+                if is_reverse_open { ", although the reverse direction works" } else { "" };
+            format!(
+                "{who} {} reach the peer port of {addresses}{reverse_note}",
+                do_or_does_not(from)
+            )
         }
     };
     let why = match failure {
@@ -126,7 +131,10 @@ fn describe_unresolved_hosts(cluster: &Cluster, group: &ConnectionGroup) -> Stri
 /// Builds a phrase about a certificate's validity, such as "expired at TIME": `problem`, then `time_prefix` and the
 /// time. Returns only `problem` if the time is unknown.
 pub(super) fn describe_invalid_dates(problem: &str, time_prefix: &str, at: Option<Time>) -> String {
-    at.map_or_else(|| problem.to_owned(), |at| format!("{problem} {time_prefix} {}", text::time(at)))
+    at.map_or_else(
+        || problem.to_owned(),
+        |at| format!("{problem} {time_prefix} {}", text::time(at)),
+    )
 }
 
 /// Advises renewing the peer certificates of `owners`.

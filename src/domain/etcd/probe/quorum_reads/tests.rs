@@ -56,7 +56,10 @@ fn a_recovery_begins_an_epoch() {
         1,
     );
     assert_eq!(recovered.epoch, Epoch { cluster_id: CLUSTER_ID, recoveries: 1 });
-    assert_eq!((recovered.reads.as_slice(), recovered.highest_revision), (&[(at_second(30), 60)][..], 60));
+    assert_eq!(
+        (recovered.reads.as_slice(), recovered.highest_revision),
+        (&[(at_second(30), 60)][..], 60)
+    );
     assert_eq!(recovered.wal_identities, with_wal_marks("b").wal_identities);
 }
 

@@ -64,7 +64,8 @@ fn with_data_on_volume(
     let mut data = readings.0.data.value().unwrap().clone();
     let file_system = FileSystemId::Lasting(name.into());
     data.volumes = vec![Volume { mount: mount.into(), file_system }];
-    data.attached_file_systems = attached.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
+    data.attached_file_systems =
+        attached.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
     readings.0.data = known_reading(data);
     readings
 }

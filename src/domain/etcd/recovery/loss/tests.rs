@@ -40,7 +40,14 @@ fn state_after_reads(seen: &[(i64, i64, i64)]) -> LastKnownState {
 fn with_write_cutoff(row: LastKnownState, at: Time) -> LastKnownState {
     let closed = vec!["m2".into(), "m3".into()];
     let (revision, elections) = (row.highest_revision, SmallMap::default());
-    let ended = WriteCutoff { at, non_writing_voters: closed, is_final: true, revision, leader_changes: elections, last_election_seen_at: None };
+    let ended = WriteCutoff {
+        at,
+        non_writing_voters: closed,
+        is_final: true,
+        revision,
+        leader_changes: elections,
+        last_election_seen_at: None,
+    };
     LastKnownState { write_cutoff: Some(ended), ..row }
 }
 

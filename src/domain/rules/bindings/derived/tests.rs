@@ -190,6 +190,9 @@ fn old_records_gain_capabilities() {
     ] {
         let cluster = Value::from_json(&json!({"etcd": {"layout": layout}})).unwrap();
         let stored = BTreeMap::from([("cluster".to_owned(), cluster)]);
-        assert_eq!(with_derived_fields(&stored)["cluster"].to_json()["etcd"]["capabilities"], expected);
+        assert_eq!(
+            with_derived_fields(&stored)["cluster"].to_json()["etcd"]["capabilities"],
+            expected
+        );
     }
 }

@@ -99,7 +99,9 @@ impl Checker<'_> {
         };
         let receiver = as_double(target)?;
         let (op, ty) = match name {
-            "asInteger" => return Some((ExprNodeKind::Call(Function::Int, vec![receiver]), Type::Int)),
+            "asInteger" => {
+                return Some((ExprNodeKind::Call(Function::Int, vec![receiver]), Type::Int));
+            }
             "add" => (Op::Add, Type::Double),
             "sub" => (Op::Subtract, Type::Double),
             "isLessThan" => (Op::Less, Type::Bool),
@@ -153,7 +155,8 @@ pub(crate) fn call_quantity(node: &ExprNode, args: &[Value]) -> Result<Value, Ev
         [number] => as_double(number),
         _ => None,
     };
-    let invalid = || EvalError::error(&node.span, "the value is not a quantity such as 10Gi or 500m");
+    let invalid =
+        || EvalError::error(&node.span, "the value is not a quantity such as 10Gi or 500m");
     number.map(Value::Double).ok_or_else(invalid)
 }
 

@@ -86,8 +86,9 @@ impl Evaluator<'_, '_> {
         let [Value::Str(text), rest @ ..] = args else { return Err(invalid()) };
         let text: &str = text;
         // Every optional argument is an integer.
-        let optional_int =
-            |optional_args: &[Value]| optional_args.first().map(|x| x.as_int().ok_or_else(invalid)).transpose();
+        let optional_int = |optional_args: &[Value]| {
+            optional_args.first().map(|x| x.as_int().ok_or_else(invalid)).transpose()
+        };
         let offset_or = |index: Option<i64>, default: usize| {
             index.map_or(Ok(default), |index| byte_offset(node, text, index))
         };
@@ -100,8 +101,8 @@ impl Evaluator<'_, '_> {
                 Value::str(tail.chars().take(1).collect::<String>())
             }
             (StringMethod::Substring, [Value::Int(start), optional_args @ ..]) => {
-                let range =
-                    byte_offset(node, text, *start)?..offset_or(optional_int(optional_args)?, text.len())?;
+                let range = byte_offset(node, text, *start)?
+                    ..offset_or(optional_int(optional_args)?, text.len())?;
                 let reversed =
                     || EvalError::error(&node.span, "the substring ends before it starts");
                 Value::str(text.get(range).ok_or_else(reversed)?)
@@ -116,7 +117,8 @@ impl Evaluator<'_, '_> {
                 position_value(text, head.and_then(|head| head.rfind(&**part)))
             }
             (StringMethod::Replace, [Value::Str(old), Value::Str(new), optional_args @ ..]) => {
-                let count = text.matches(&**old).take(count_limit(optional_int(optional_args)?)).count();
+                let count =
+                    text.matches(&**old).take(count_limit(optional_int(optional_args)?)).count();
                 self.charge_fuel(count)?;
                 self.charge_fuel_for_text(count.saturating_mul(new.len()))?;
                 Value::str(text.replacen(&**old, new, count))

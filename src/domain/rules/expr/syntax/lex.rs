@@ -167,7 +167,8 @@ impl<'s> Lexer<'s> {
                 self.at += closing_quote.len();
                 return Ok(ExprToken::Text(text));
             }
-            let Some(letter) = self.next_char().filter(|c| is_triple_quoted || !matches!(c, '\n' | '\r'))
+            let Some(letter) =
+                self.next_char().filter(|c| is_triple_quoted || !matches!(c, '\n' | '\r'))
             else {
                 return Err(CompileProblem::new(from..start, "string not closed"));
             };

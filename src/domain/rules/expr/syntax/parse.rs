@@ -135,7 +135,9 @@ impl ExprParser<'_> {
         let start = self.span().start;
         let mut left = self.parse_unary()?;
         for count in 0.. {
-            let Some((op, precedence)) = self.peek_operator().filter(|(_, precedence)| *precedence >= min_precedence) else {
+            let Some((op, precedence)) =
+                self.peek_operator().filter(|(_, precedence)| *precedence >= min_precedence)
+            else {
                 break;
             };
             if count == MAX_CHAIN {
@@ -174,7 +176,11 @@ impl ExprParser<'_> {
                 is_negated = !is_negated;
             }
             let operand = self.parse_postfix()?;
-            return if is_negated { self.finish_node(start, AstKind::Not(operand)) } else { Ok(operand) };
+            return if is_negated {
+                self.finish_node(start, AstKind::Not(operand))
+            } else {
+                Ok(operand)
+            };
         }
         // A minus sign directly before a number is part of the literal.
         while self.is_at_symbol("-") && !self.is_signed_number() {

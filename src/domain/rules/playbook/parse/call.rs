@@ -83,11 +83,14 @@ impl StepParser<'_, '_> {
             return (None, None);
         };
         let Some(name_node) = playbook else { return (None, None) };
-        let Some(name) = NamingConvention::Kebab.read(name_node, self.sink) else { return (None, None) };
+        let Some(name) = NamingConvention::Kebab.read(name_node, self.sink) else {
+            return (None, None);
+        };
         let Some(callee) = self.resolve_callee(name, &name_node.span) else { return (None, None) };
         let with = self.parse_call_params(with, &callee, &name_node.span, scope);
         self.check_call_safety(&callee, &name_node.span, enclosing, on_error);
-        self.safety_facts.is_after_approval |= is_unconditional && callee.summary.has_unconditional_approval;
+        self.safety_facts.is_after_approval |=
+            is_unconditional && callee.summary.has_unconditional_approval;
         let kind = with.map(|with| StepKind::Call {
             playbook: callee.name.clone(),
             with,
@@ -228,8 +231,11 @@ impl StepParser<'_, '_> {
         safety_facts.loop_depth = safety_facts.loop_depth.max(enclosing.depth + summary.loop_depth);
         safety_facts.call_depth = safety_facts.call_depth.max(summary.call_depth + 1);
         safety_facts.step_count += summary.step_count;
-        let (loops, calls, steps) =
-            (enclosing.depth + summary.loop_depth, safety_facts.call_depth, safety_facts.step_count);
+        let (loops, calls, steps) = (
+            enclosing.depth + summary.loop_depth,
+            safety_facts.call_depth,
+            safety_facts.step_count,
+        );
         for (count, limit, what) in [
             (loops, LOOP_DEPTH_MAX, "nested loops"),
             (calls, CALL_DEPTH_MAX, "nested calls"),

@@ -115,8 +115,10 @@ impl StepParser<'_, '_> {
         };
         let ForeachKeys { r#in: items, r#as: item, r#do: body, until, mode } = keys;
         let at_once = mode as usize;
-        let enclosing =
-            EnclosingLoops { depth: enclosing.depth + 1, parallel: enclosing.parallel || at_once > 1 };
+        let enclosing = EnclosingLoops {
+            depth: enclosing.depth + 1,
+            parallel: enclosing.parallel || at_once > 1,
+        };
         self.safety_facts.loop_depth = self.safety_facts.loop_depth.max(enclosing.depth);
         if enclosing.depth > LOOP_DEPTH_MAX {
             let message = format!("more than {LOOP_DEPTH_MAX} nested loops");
@@ -131,9 +133,12 @@ impl StepParser<'_, '_> {
         }
         // A loop's body can read which of the loop's items have finished. Their outputs get the type `Any`, because the
         // real type is known only after the body is parsed.
-        let progress_fields = [("output", Type::map(Type::Any))].into_iter().chain(failure_fields.clone());
-        body_scope
-            .declare_step_output(name, Type::record_of(progress_fields.map(|(name, ty)| (name.into(), ty))));
+        let progress_fields =
+            [("output", Type::map(Type::Any))].into_iter().chain(failure_fields.clone());
+        body_scope.declare_step_output(
+            name,
+            Type::record_of(progress_fields.map(|(name, ty)| (name.into(), ty))),
+        );
         body_scope.resolve_definitions(self.sink);
         let was_after_approval = self.safety_facts.is_after_approval;
         let body = body.map(|node| self.parse_steps(node, &mut body_scope, enclosing));

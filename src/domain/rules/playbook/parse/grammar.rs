@@ -66,10 +66,15 @@ pub(in crate::rules) fn step_schema_parts(
     };
     let step = StepKeys::describe().into_iter().chain(actions()).chain(control_step_keys());
     let cleanup_entry = CleanupKeys::describe().into_iter().chain(actions());
-    let fixed_parts =
-        [("step", step.collect()), ("entry", cleanup_entry.collect()), ("retry", RetryKeys::describe())];
+    let fixed_parts = [
+        ("step", step.collect()),
+        ("entry", cleanup_entry.collect()),
+        ("retry", RetryKeys::describe()),
+    ];
     let fixed_parts = fixed_parts.into_iter().map(|(name, keys)| (name, ValueSchema::Keys(keys)));
-    fixed_parts.chain(catalogue.values().map(|action| (action.name, arguments_schema(action)))).collect()
+    fixed_parts
+        .chain(catalogue.values().map(|action| (action.name, arguments_schema(action))))
+        .collect()
 }
 
 pub(in crate::rules) fn step_list_schema() -> ValueSchema {

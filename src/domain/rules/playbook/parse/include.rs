@@ -61,7 +61,9 @@ impl StepParser<'_, '_> {
         let errors_before = self.sink.error_count();
         self.check_phase_order(phase, &span, earlier_and_later);
         let mut phase_step_names = step_names(&phase.steps).map(|(name, _)| name);
-        if let Some(name) = phase_step_names.find(|name| self.safety_facts.step_spans.contains_key(*name)) {
+        if let Some(name) =
+            phase_step_names.find(|name| self.safety_facts.step_spans.contains_key(*name))
+        {
             let message = format!("the phase `{}` has a step `{name}` too", phase.name);
             let help = "use each phase once, and give your own steps other names";
             self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
@@ -161,7 +163,8 @@ impl StepParser<'_, '_> {
             }
         }
         self.included.push(hook.source.to_owned());
-        let has_approve_step = all_step_nodes(Some(list)).iter().any(|step| step.get("approve").is_some());
+        let has_approve_step =
+            all_step_nodes(Some(list)).iter().any(|step| step.get("approve").is_some());
         let is_before_approval = has_approve_step && !self.safety_facts.is_after_approval;
         let steps = self.parse_included_steps(hook.steps, &mut hook.sink, anchor, scope);
         if is_before_approval && changes_before_approval(&steps) {
@@ -206,8 +209,10 @@ impl StepParser<'_, '_> {
         scope.definitions = own_definitions;
         scope.resolve_definitions(self.sink);
         let safety_facts = &mut self.safety_facts;
-        let spans =
-            safety_facts.step_spans.values_mut().chain(&mut safety_facts.irreversible_spans[irreversible_before..]);
+        let spans = safety_facts
+            .step_spans
+            .values_mut()
+            .chain(&mut safety_facts.irreversible_spans[irreversible_before..]);
         for span in spans.chain(
             safety_facts.approval_sections[approvals_before..].iter_mut().map(|(span, _)| span),
         ) {

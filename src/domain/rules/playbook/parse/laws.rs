@@ -107,7 +107,9 @@ impl PlaybookSafetyFacts {
         sink: &mut DiagnosticSink<'_>,
     ) {
         let builds_cluster = |step: &&Step| matches!(&step.kind, StepKind::Action(call) if call.traits.builds_cluster);
-        let Some(StepKind::Action(restore)) = steps.iter().find(builds_cluster).map(|step| &step.kind) else {
+        let Some(StepKind::Action(restore)) =
+            steps.iter().find(builds_cluster).map(|step| &step.kind)
+        else {
             return;
         };
         let before_no_return = steps.split(|step| step.irreversible).next().unwrap_or_default();

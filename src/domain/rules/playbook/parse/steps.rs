@@ -198,7 +198,8 @@ impl StepParser<'_, '_> {
             control.contains(&key.name.as_str()) || self.catalogue.contains_key(key.name.as_str())
         };
         let rest = fields.take_remaining();
-        let (kinds, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(key, _)| is_kind_key(key));
+        let (kinds, others): (Vec<_>, Vec<_>) =
+            rest.into_iter().partition(|(key, _)| is_kind_key(key));
         for (key, _) in &others {
             self.report_unknown_step_key(key, fields, control);
         }
@@ -260,8 +261,11 @@ impl StepParser<'_, '_> {
         let retry = options.retry.map(|(_, node)| parse_retry(node, self.sink));
         let irreversible = self.parse_flag(options.irreversible);
         let on_error = self.parse_on_error(options.on_error, irreversible);
-        let on_error =
-            if spec.only_affects_notifications && !irreversible { OnError::Continue } else { on_error };
+        let on_error = if spec.only_affects_notifications && !irreversible {
+            OnError::Continue
+        } else {
+            on_error
+        };
         self.check_action_safety_rules(
             key,
             spec,
@@ -270,9 +274,11 @@ impl StepParser<'_, '_> {
             irreversible.then_some((name_span, enclosing)),
         );
         let member = value.get("member").and_then(Node::as_str);
-        if let Some(member) = member
-            .filter(|_| spec.fences && !self.safety_facts.has_unparsed_step && !self.safety_facts.is_after_approval)
-        {
+        if let Some(member) = member.filter(|_| {
+            spec.fences
+                && !self.safety_facts.has_unparsed_step
+                && !self.safety_facts.is_after_approval
+        }) {
             let when = options.when.and_then(Node::as_str).unwrap_or_default();
             self.check_fence_guard(
                 key,
@@ -409,7 +415,8 @@ impl StepParser<'_, '_> {
         let when = options.when.map(|node| compile_condition(node, &scope.schema(), self.sink));
         let on_error = self.parse_on_error(options.on_error, /* irreversible */ false);
         let timeout = self.parse_timeout(options.timeout).unwrap_or(EXPECT_TIMEOUT);
-        let (kind, types) = self.parse_control_kind(key, value, (options, on_error), scope, enclosing);
+        let (kind, types) =
+            self.parse_control_kind(key, value, (options, on_error), scope, enclosing);
         let mut register = None;
         if let Some(ControlStepTypes { step, output }) = types {
             scope.declare_step_output(options.name(), step);
@@ -483,7 +490,8 @@ impl StepParser<'_, '_> {
                 (self.parse_approve(value, enclosing), Some(ControlStepTypes::new(output, [])))
             }
             _ => {
-                let (kind, types) = self.parse_call(value, scope, (enclosing, is_unconditional), on_error);
+                let (kind, types) =
+                    self.parse_call(value, scope, (enclosing, is_unconditional), on_error);
                 self.safety_facts.has_unparsed_step |= types.is_none();
                 (kind, types.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
             }

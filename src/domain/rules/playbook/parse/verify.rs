@@ -51,7 +51,8 @@ pub(super) fn read_verify(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Expr, Option<Template>)> {
     let query_step_index = steps.len();
-    let (mut that, mut message) = read_before_substitution(node, catalogue, &mut scope, steps, sink)?;
+    let (mut that, mut message) =
+        read_before_substitution(node, catalogue, &mut scope, steps, sink)?;
     let templates = message.iter_mut().map(ExpressionMut::Template);
     scope.substitute(templates.chain([ExpressionMut::Expr(&mut that)]), &node.span, sink);
     if let Some(query) = steps.get_mut(query_step_index) {
@@ -83,7 +84,8 @@ fn read_before_substitution(
         let (that, message) = check.compile(scope, sink)?;
         return Some((that, Some(message)));
     };
-    let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_argument?)))?;
+    let (spec, argument) =
+        catalogue.values().find_map(|spec| Some((spec, spec.promql_argument?)))?;
     let query = read_query(query, &scope.schema(), sink);
     let retry = retry.map_or_else(
         || Retry { attempts: QUERY_ATTEMPTS, delay: QUERY_DELAY, on: Vec::new() },

@@ -128,7 +128,10 @@ impl Form<'_> for CountOrPercentage {
 
     fn schema(&self) -> ValueSchema {
         let Self(count_range, description) = self;
-        ValueSchema::Either(vec![count_range.schema(), ValueSchema::Text(description, Some("^[0-9]+%$"))])
+        ValueSchema::Either(vec![
+            count_range.schema(),
+            ValueSchema::Text(description, Some("^[0-9]+%$")),
+        ])
     }
 
     fn read(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<NodeLimit> {

@@ -32,7 +32,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
 /// The backups of the call's member. For a pod, this starts the helper pod if necessary.
 async fn host_backups(on: ActionContext<'_>) -> Result<HostBackups<'_>, Failure> {
     let member = on.member()?;
-    if on.cluster.hosting_cluster.is_some() && !Box::pin(volume::ensure_target_helper_pod(on)).await? {
+    if on.cluster.hosting_cluster.is_some()
+        && !Box::pin(volume::ensure_target_helper_pod(on)).await?
+    {
         let message = format!("{} has no volume. Check its PersistentVolumeClaim.", member.name);
         return Err(Failure::new(ErrorKind::NotFound, message).before_any_change());
     }

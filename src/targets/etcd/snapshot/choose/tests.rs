@@ -218,7 +218,10 @@ fn lagging_member_cannot_verify_replaced_data() {
             PreOutageState { replaced: vec!["m1".into()], highest, ..PreOutageState::default() };
         let chosen =
             choose_survivor_output(&comparison_of(&all), &inventory_order(), &seen).unwrap();
-        assert_eq!(SurvivorChoice::from_output(&chosen).unwrap().may_have_other_history, may_be_foreign);
+        assert_eq!(
+            SurvivorChoice::from_output(&chosen).unwrap().may_have_other_history,
+            may_be_foreign
+        );
     }
 }
 

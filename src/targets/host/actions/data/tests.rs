@@ -241,8 +241,9 @@ async fn probe_finds_wal_moved_aside() {
     let run = DataMoveFixture::build_call("etcd.data_out", "to", "old").run;
     let places = MemberRunPaths::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
     let look = || crate::host::storage::data::read_data_state(&places);
-    let aside =
-        || look().unwrap().quarantined_wals.into_iter().map(|log| (log.run, log.wal_identity)).next();
+    let aside = || {
+        look().unwrap().quarantined_wals.into_iter().map(|log| (log.run, log.wal_identity)).next()
+    };
     let served_on = Some((run, look().unwrap().wal_identity.unwrap()));
     bench.run_action("etcd.data_out", "to", "old").await.unwrap();
     assert_eq!(aside(), served_on);

@@ -152,7 +152,10 @@ fn excluded_node_is_not_repaired() {
         (|node| node.deleting = true, "is being deleted"),
         (|node| node.created = NOW, "is new"),
         (
-            |node| node.controller_annotations = vec![("weave.works/kured-reboot-in-progress".into(), "x".into())],
+            |node| {
+                node.controller_annotations =
+                    vec![("weave.works/kured-reboot-in-progress".into(), "x".into())]
+            },
             "kured",
         ),
     ];
