@@ -202,8 +202,7 @@ impl WhySubject {
 /// The newest incident that an alert belongs to. One alert can open several at once, and the confirmed one says most.
 fn newest_incident_for_alert(cell: &Cell, alert: &Alert) -> Option<IncidentId> {
     let is_of = |incident: &&Incident| {
-        let alerts = cell.signals.alerts_of(&incident.subject);
-        incident.alert == alert.labels || alerts.iter().any(|other| other.id == alert.id)
+        incident.alert == alert.labels || cell.signals.has_alert(&incident.subject, alert.id)
     };
     let mut all = cell.state.incidents.values().rev().filter(is_of);
     let newest = all.next()?;

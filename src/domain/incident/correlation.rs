@@ -201,6 +201,12 @@ impl Correlation {
         ids.iter().filter_map(|id| self.alerts.get(id)).collect()
     }
 
+    /// Whether the alert with this id is among the subject's.
+    pub fn has_alert(&self, subject: &Subject, id: i64) -> bool {
+        self.alerts.contains_key(&id)
+            && self.subjects.get(subject).is_some_and(|by| by.values().any(|ids| ids.contains(&id)))
+    }
+
     /// Whether the subject's alert with these labels counts as firing in [`Self::signals`].
     pub(crate) fn is_firing(
         &self,

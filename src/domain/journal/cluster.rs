@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use uuid::Uuid;
+
 use super::{
     disruptions::Disruptions,
     doubts::HistoryDoubts,
@@ -84,6 +86,8 @@ pub struct ClusterState {
     open_runs: Vec<RunId>,
     /// When each subject's last incident closed.
     closed_at: SharedMap<Subject, Time>,
+    /// Each incident that has a cause, as `(cause, incident)`.
+    by_cause: SharedMap<(IncidentId, IncidentId), ()>,
 }
 
 impl ClusterState {
@@ -160,6 +164,14 @@ impl ClusterState {
 
     fn apply_incident_record(&mut self, record: &IncidentRecord, at: Time) {
         if let Some(incident) = self.incidents.get_mut(&record.incident) {
+            if let IncidentEvent::IncidentLinked { cause } = record.event {
+                if let Some(previous) = incident.cause {
+                    self.by_cause.remove_mut(&(previous, incident.id));
+                }
+                if let Some(cause) = cause {
+                    self.by_cause.insert_mut((cause, incident.id), ());
+                }
+            }
             incident.apply(&record.event, at);
             // Only the closing event updates `open_by_subject`. When a later event arrives, such as the end of the last
             // run, the subject's entry may already belong to a new incident.
@@ -274,6 +286,9 @@ impl ClusterState {
         let runs: Vec<RunId> =
             runs.filter(|run| !self.has_tracked_leftovers(run)).map(|run| run.id).collect();
         for id in &incidents {
+            if let Some(cause) = self.incidents.get(id).and_then(|incident| incident.cause) {
+                self.by_cause.remove_mut(&(cause, *id));
+            }
             self.incidents.remove_mut(id);
         }
         for id in &runs {
@@ -287,10 +302,13 @@ impl ClusterState {
         (incidents, runs)
     }
 
-    /// Rebuilds the `closed_at` index from the incidents.
-    pub(super) fn rebuild_closed_index(&mut self) {
-        self.closed_at = SharedMap::new_sync();
+    /// Rebuilds `closed_at` and `by_cause` from the incidents.
+    pub(super) fn rebuild_incident_indexes(&mut self) {
+        (self.closed_at, self.by_cause) = (SharedMap::new_sync(), SharedMap::new_sync());
         for incident in self.incidents.values() {
+            if let Some(cause) = incident.cause {
+                self.by_cause.insert_mut((cause, incident.id), ());
+            }
             let Some((_, at)) = incident.closed else { continue };
             let at = self.closed_at.get(&incident.subject).map_or(at, |known| at.max(*known));
             self.closed_at.insert_mut(incident.subject.clone(), at);
@@ -394,6 +412,12 @@ impl ClusterState {
     /// Incidents that are not closed.
     pub fn open_incidents(&self) -> impl Iterator<Item = &Incident> {
         self.open_by_subject.values().filter_map(|id| self.incidents.get(id))
+    }
+
+    /// The incidents that this one explains, open or closed, oldest first.
+    pub fn symptoms_of(&self, cause: IncidentId) -> impl Iterator<Item = &Incident> {
+        let all = (cause, IncidentId(Uuid::nil()))..=(cause, IncidentId(Uuid::max()));
+        self.by_cause.range(all).filter_map(|((_, id), ())| self.incidents.get(id))
     }
 
     /// The number of a response's open incidents whose subject has labels, such as a node.

@@ -192,7 +192,7 @@ impl Snapshot {
         }
     }
 
-    /// Rebuilds the cluster state. `state` is the result of replaying only the records at [`Snapshot::open`], and
+    /// Rebuilds the cluster state. `state` is the result of replaying only the records at [`Snapshot::replay_positions`], and
     /// `next_position` is the position after the last covered record.
     #[must_use]
     pub fn restore(self, mut state: ClusterState, next_position: u64) -> ClusterState {
@@ -228,7 +228,7 @@ impl Snapshot {
         state.boot_risks = self.boot_risks.into();
         state.discovered = self.discovered.unwrap_or_default().into();
         state.next_position = next_position;
-        state.rebuild_closed_index();
+        state.rebuild_incident_indexes();
         state
     }
 }

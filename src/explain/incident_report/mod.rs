@@ -189,7 +189,7 @@ impl IncidentReportView {
 
 fn linked_incidents(cell: &Cell, incident: &Incident) -> Vec<LinkedIncidentView> {
     let cause = incident.cause.and_then(|id| cell.state.incidents.get(&id));
-    let symptoms = cell.symptoms_of(incident.id).map(|one| ("symptom", one));
+    let symptoms = cell.state.symptoms_of(incident.id).map(|one| ("symptom", one));
     let linked = cause.map(|one| ("cause", one)).into_iter().chain(symptoms);
     let linked = linked.map(|(relation, one)| LinkedIncidentView {
         id: one.id,

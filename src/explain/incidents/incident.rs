@@ -13,7 +13,6 @@ use quorate_domain::{
     },
     cell::{Cell, admit::queue::Waiter},
     incident::{Incident, correlation::Signal},
-    rules::response::RepairComponent,
 };
 
 /// An incident.
@@ -153,10 +152,6 @@ impl IncidentView {
         let last_run = incident.runs.last().and_then(|(id, ..)| cell.state.runs.get(id));
         // The journal records why an incident waits only when the kind of reason changes.
         let current_text = queue.as_ref().filter(|it| it.run.is_none()).map(|it| it.text.clone());
-        // Only faults of etcd and the API servers explain others. This spares a search for each node's incident.
-        let may_explain = response
-            .is_none_or(|one| matches!(one.about, RepairComponent::Etcd | RepairComponent::Api));
-        let symptoms = may_explain.then(|| cell.symptoms_of(incident.id)).into_iter().flatten();
         Self {
             id: incident.id,
             cluster: incident.subject.cluster.clone(),
@@ -184,7 +179,7 @@ impl IncidentView {
             }),
             queue,
             cause: incident.cause,
-            symptoms: symptoms.map(|one| one.id).collect(),
+            symptoms: cell.state.symptoms_of(incident.id).map(|one| one.id).collect(),
             grace_until: due,
             runs: incident
                 .runs

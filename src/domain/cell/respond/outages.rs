@@ -36,11 +36,6 @@ impl Cell {
         self.state.incidents.get(&incident.cause?).filter(|cause| cause.closed.is_none())
     }
 
-    /// The incidents that this one explains, open or closed, oldest first.
-    pub fn symptoms_of(&self, cause: IncidentId) -> impl Iterator<Item = &Incident> {
-        self.state.incidents.values().filter(move |one| one.cause == Some(cause))
-    }
-
     /// The groups of node incidents that opened together in one zone, and that no other incident explains.
     pub fn node_groups(&self) -> Vec<NodeGroup<'_>> {
         let mut by_zone: BTreeMap<_, Vec<&Incident>> = BTreeMap::new();

@@ -15,7 +15,7 @@ async fn quorum_loss_explains_its_symptoms() {
     bed.advance_secs(15).await;
     let cell = cell(&bed);
     let symptoms: Vec<&str> =
-        cell.symptoms_of(quorum).map(|one| one.subject.response.as_str()).collect();
+        cell.state.symptoms_of(quorum).map(|one| one.subject.response.as_str()).collect();
     assert!(
         symptoms.contains(&"api-server-down") && symptoms.contains(&"node-not-ready"),
         "{symptoms:?}"

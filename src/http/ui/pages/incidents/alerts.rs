@@ -124,11 +124,12 @@ pub(crate) async fn page(
 
 fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
     let view = AlertView::new(state, alert);
-    let about = WhySubject::Alert(alert.fingerprint()).resolve(state);
-    let incident = about
-        .cell
-        .zip(about.incident)
-        .and_then(|(cell, id)| Some(IncidentView::summary(&cell, cell.state.incidents.get(&id)?)));
+    // Without a matching response, the search would read the cluster's whole history and find nothing.
+    let incident = view.responses.first().and_then(|_| {
+        let about = WhySubject::Alert(alert.fingerprint()).resolve(state);
+        let cell = about.cell?;
+        Some(IncidentView::summary(&cell, cell.state.incidents.get(&about.incident?)?))
+    });
     let result = html! {
         @if let Some(incident) = incident {
             (link("incidents", incident.id, incident.response.as_str())) " "
