@@ -102,7 +102,7 @@ keys! {
         /// Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to
         /// all rungs.
         playbook: Option<&'n Node> = optional(Unread(KEBAB_NAME));
-        /// Limits them to the rung at this position, counted from 1 without the `optional` rungs.
+        /// Limits them to the rung at this position, counted from 1 without optional and diagnostic rungs.
         rung: Option<&'n Node> = optional(Unread(1..=u32::MAX));
         /// The minimum time between confirming the failure and running the rung.
         after: Option<&'n Node> = optional(Unread(parse::DURATION_RANGE));

@@ -19,7 +19,7 @@ records! {
         mode: Word(Mode::VARIANTS) => cluster.mode.label();
         /// The cluster's `triggers`.
         triggers: List(&Word(Triggers::WORDS)) => list(cluster.triggers.words().iter().copied());
-        /// Whether a host or the node template has `power`.
+        /// Whether a host, a node or the node template has `power`.
         has_power: Bool => cluster.has_power();
         etcd: Record(ETCD) => etcd_value(&cluster.etcd);
         hosts: Map(&Record(HOST)) => map(cluster.hosts.iter().map(|(name, host)| (name.as_str(), host_value(host))));
