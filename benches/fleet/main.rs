@@ -56,11 +56,10 @@ fn main() -> Result<()> {
             let (clusters, incidents) = (clusters.parse()?, incidents.parse()?);
             runtime()?.block_on(crowd::bench_incident_storm(Path::new(dir), clusters, incidents))
         }
-        ["served", dir, program, clusters] => runtime()?.block_on(served::bench_server_process(
-            Path::new(dir),
-            program,
-            clusters.parse()?,
-        )),
+        ["served", dir, program, clusters] => {
+            let (dir, clusters) = (Path::new(dir), clusters.parse()?);
+            runtime()?.block_on(served::bench_server_process(dir, program, clusters))
+        }
         ["pages", dir, program, clusters] => {
             runtime()?.block_on(pages::bench_ui_pages(Path::new(dir), program, clusters.parse()?))
         }

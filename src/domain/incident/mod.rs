@@ -302,7 +302,7 @@ pub struct Incident {
     /// always rebuilt from its records.
     #[serde(skip)]
     pub open_ask_or_escalation: Option<CurrentDecision>,
-    /// Its last snooze, which may have ended. Like `operator_call`, it is not stored.
+    /// Its last snooze, which may have ended. Like `open_ask_or_escalation`, it is not stored.
     #[serde(skip)]
     pub snooze: Option<Snooze>,
     /// Whether an operator has asked for a retry, which has not started yet.

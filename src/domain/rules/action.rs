@@ -60,7 +60,7 @@ impl ChangeScope {
     }
 
     /// The values by which a playbook step can declare what its call changes, in the argument that
-    /// `ActionSpec::changes_by` names.
+    /// `ActionSpec::changes_argument` names.
     pub const DECLARABLE_LABELS: &'static [&'static str] = &["nothing", "service", "data"];
 
     fn parse_declared(word: &str) -> Option<Self> {

@@ -224,7 +224,7 @@ impl Run {
         }
     }
 
-    /// Records whether `step` is a point of no return that has started, and updates `past_return`. A loop can have
+    /// Records whether `step` is a point of no return that has started, and updates `point_of_no_return`. A loop can have
     /// several such steps, and the earliest one rules out a rollback.
     fn set_point_of_no_return(&mut self, step: &Path, has_started: bool) {
         if let Some(state) = self.steps.get_mut(step) {

@@ -409,7 +409,7 @@ pub enum RunEvent {
         /// The paths to retry: a step, a whole iteration or call, or a step whose cleanup entries are retried. See
         /// [`super::resume`].
         retry: Vec<Path>,
-        /// The new digest of the members' addresses and directories ([`Plan::places`]), if the run continues with a
+        /// The new digest of the members' addresses and directories ([`Plan::locations_digest`]), if the run continues with a
         /// changed inventory entry.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         places: Option<String>,

@@ -180,7 +180,7 @@ impl Plan {
             .is_none_or(|places| *places == self.data_locations_digest(inventory))
     }
 
-    /// Computes [`Self::places`] for this inventory entry. It hashes only plain strings, so that other versions of
+    /// Computes [`Self::locations_digest`] for this inventory entry. It hashes only plain strings, so that other versions of
     /// quorate get the same digest.
     pub fn data_locations_digest(&self, inventory: &Cluster) -> String {
         let mut digest = Sha256::new();

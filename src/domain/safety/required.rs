@@ -165,9 +165,8 @@ impl PendingAction<'_> {
             }
             Role::MoveOut if self.is_rebuilding() => vec![Check::DataAccountedFor],
             Role::MoveOut => {
-                let is_permanent =
-                    self.run.point_of_no_return.is_some() || self.step.undo.is_empty();
-                applicable_checks([(Check::NotAVoter, is_permanent)])
+                let is_final = self.run.point_of_no_return.is_some() || self.step.undo.is_empty();
+                applicable_checks([(Check::NotAVoter, is_final)])
             }
             Role::AddLearner => applicable_checks([
                 (Check::SingleCluster, true),
@@ -196,10 +195,9 @@ impl PendingAction<'_> {
             ]),
             Role::PowerOn => vec![Check::MayPowerOn],
             Role::Reboot => vec![Check::HostExpendable],
-            Role::Taint => applicable_checks([(
-                Check::MachineOff,
-                self.call.text("key") == Some(OUT_OF_SERVICE_TAINT),
-            )]),
+            Role::Taint if self.call.text("key") == Some(OUT_OF_SERVICE_TAINT) => {
+                vec![Check::MachineOff]
+            }
             Role::ReadPower
             | Role::ReadProtection
             | Role::ReadService
@@ -214,6 +212,7 @@ impl PendingAction<'_> {
             | Role::TakeBackup
             | Role::PrepareRestore
             | Role::Unmask
+            | Role::Taint
             | Role::Cordon
             | Role::AwaitPodsGone
             | Role::OpenVolume => Vec::new(),

@@ -181,27 +181,17 @@ impl RunExecutor<'_> {
         let can_roll_back = run.point_of_no_return.is_none() && run.unwind.is_none();
         let is_cancellable = can_roll_back && !may_have_caused_recovery;
         let (id, incident) = (run.id, run.incident);
-        if is_cancellable_rebuild(run)
-            && !run.quiesced.is_empty()
-            && self
-                .draft
-                .cell
-                .last_observation()
-                .is_some_and(|probe| probe.judgement.is_majority_alive())
-        {
+        let probe = self.draft.cell.last_observation();
+        let is_majority_alive = probe.is_some_and(|probe| probe.judgement.is_majority_alive());
+        if is_cancellable_rebuild(run) && !run.quiesced.is_empty() && is_majority_alive {
             self.cancel(id, MAJORITY_RETURNED_MESSAGE);
             return;
         }
         // If a member's data has reappeared, as when a volume is mounted again, the member could start, but the run
         // keeps it stopped. Cancel a rebuild that still awaits approval, so that the member can start.
-        let members = self
-            .draft
-            .cell
-            .last_observation()
-            .into_iter()
-            .flat_map(|probe| &probe.judgement.members);
+        let mut members = probe.into_iter().flat_map(|probe| &probe.judgement.members);
         let member_with_data_back =
-            { members }.find(|(_, state)| state.has_data_reappeared).map(|(name, _)| name.clone());
+            members.find(|(_, state)| state.has_data_reappeared).map(|(name, _)| name.clone());
         if let Some(name) = member_with_data_back
             .filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
         {

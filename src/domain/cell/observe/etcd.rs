@@ -167,7 +167,7 @@ impl Observer<'_> {
         self.draft.effects.push(Effect::Look(EtcdProbeRequest {
             is_shallow,
             outage,
-            check_tools: check_tools,
+            check_tools,
             hashes,
         }));
     }

@@ -169,7 +169,7 @@ impl Observer<'_> {
             hosts,
             pods,
             list_leases: has_open_incident_or_run || has_api_just_recovered,
-            was_last_probe_slow: was_last_probe_slow,
+            was_last_probe_slow,
         };
         self.draft.effects.push(Effect::LookAtNodes(request));
     }

@@ -227,7 +227,7 @@ impl<'a> Diagnoser<'a> {
                 // Both members may report the same rejection. The one that rejected the certificate knows the reason
                 // best, so its report takes precedence.
                 PeerConnectResult::Distrusts(rejection) => {
-                    drop(rejections.insert((from, to), rejection.clone()))
+                    rejections.insert((from, to), rejection.clone());
                 }
                 PeerConnectResult::Refused(rejection) => {
                     let rejection = self.refine_with_validity(&from, rejection);

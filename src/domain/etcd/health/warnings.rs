@@ -98,7 +98,7 @@ fn unreadable_voters_warnings(probe: &Observation) -> impl Iterator<Item = Warni
     let read_error = probe.evidence.read_error.clone().filter(|_| needs_operator);
     let kind = if is_split { WarningKind::Split } else { WarningKind::Unread };
     let forming_warning = forming_warning.map(|text| Warning { kind: WarningKind::Unread, text });
-    forming_warning.into_iter().chain(read_error.map(|text| Warning { kind: kind, text }))
+    forming_warning.into_iter().chain(read_error.map(|text| Warning { kind, text }))
 }
 
 const REVISION_AHEAD_WARNING: &str = "The voters' data has diverged: a voter reported a revision higher than a later linearizable \

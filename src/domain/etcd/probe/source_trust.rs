@@ -193,11 +193,8 @@ pub fn discard_untrusted_readings(
             mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
         }
         if readings.up.value() == Some(&false) {
-            discard_unless_trusted(
-                &mut readings.up,
-                trust.up.as_ref(),
-                "Prometheus cannot scrape it",
-            );
+            let report = "Prometheus cannot scrape it";
+            discard_unless_trusted(&mut readings.up, trust.up.as_ref(), report);
         }
         let metrics_member_id = readings.metrics.value().and_then(|metrics| metrics.member_id);
         if metrics_member_id.is_some() && id.is_some() && metrics_member_id != id {
@@ -218,11 +215,8 @@ pub fn discard_untrusted_readings(
                 readings.data.value()?.volume_mismatch_reason(former_volumes)
             })
         {
-            mark_unknown(
-                &mut readings.data,
-                UnknownReadingCause::Unmounted,
-                format!("{report} on {host}"),
-            );
+            let report = format!("{report} on {host}");
+            mark_unknown(&mut readings.data, UnknownReadingCause::Unmounted, report);
         }
         apply_data_trust(&mut readings.data, trust.data.as_ref(), &host);
     }

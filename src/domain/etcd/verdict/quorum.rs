@@ -43,26 +43,16 @@ pub fn judge(
     quiesced: &QuiescedMembers,
     now: Time,
 ) -> Judgement {
-    let VerdictContext { last_known, attested, doubts, rebuilt_cluster_id: built, .. } =
-        verdict_context;
-    // Ignore the stored state if the inventory no longer has any etcd member.
-    let stored = last_known.filter(|_| !evidence.members.is_empty());
-    let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
-    let lineage = stored.map_or(Lineage::Unbroken, |it| Lineage::classify(evidence, it, doubts));
-    let is_trusted = |read: &&QuorumRead| {
-        built == Some(read.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
-    };
-    let trusted_read = evidence.quorum_read.as_ref().filter(is_trusted);
-    // Once operators have attested all old voters, the stored state does not apply to the new cluster.
-    let stored = stored.filter(|_| !(are_all_attested && trusted_read.is_some()));
+    let VerdictContext { attested, rebuilt_cluster_id, .. } = verdict_context;
+    let TrustedState { trusted_read, stored, lineage } =
+        trusted_state(evidence, verdict_context, now);
     let list = trusted_read.or_else(|| stored.map(|stored| &stored.quorum_read));
     // If the current cluster was accepted although it does not continue the stored history, it was rebuilt. New data
     // directories are then expected.
     let is_rebuilt = trusted_read.is_some_and(|read| !is_same_history(read, stored));
-    let (member_list, last_known) = (list, stored);
     let context = MemberContext {
-        member_list,
-        last_known,
+        member_list: list,
+        last_known: stored,
         attested: None,
         before_takedown: None,
         is_rebuilt,
@@ -84,7 +74,7 @@ pub fn judge(
         has_two_source_kinds: source_kinds.len() >= 2,
         read_error: evidence.read_error.as_deref(),
         was_read_rejected: evidence.was_read_rejected,
-        split_reason: (is_split && built.is_some()).then_some(split_reason),
+        split_reason: (is_split && rebuilt_cluster_id.is_some()).then_some(split_reason),
         members: &members,
     };
     let leader = table.confirmed_leader();
@@ -109,7 +99,7 @@ pub fn judge(
             format!("{reason}; {untrusted_reason}")
         };
     }
-    if is_split && built.is_none() {
+    if is_split && rebuilt_cluster_id.is_none() {
         reason.extend(["; ", split_reason]);
     }
     reason.push_str(&foreign_etcd_warnings(&members, trusted_read));
@@ -133,6 +123,36 @@ pub fn judge(
             .map(|(name, member)| (name, state_with_leader(member, leader, has_quorum)))
             .collect(),
     }
+}
+
+/// What a verdict may rely on.
+struct TrustedState<'a> {
+    /// The probe's linearizable read, if its cluster continues the known history or was accepted in its place.
+    trusted_read: Option<&'a QuorumRead>,
+    /// The last known state, if it still applies.
+    stored: Option<&'a LastKnownState>,
+    lineage: Lineage,
+}
+
+fn trusted_state<'a>(
+    evidence: &'a EtcdEvidence,
+    context: VerdictContext<'a>,
+    now: Time,
+) -> TrustedState<'a> {
+    let VerdictContext { last_known, attested, doubts, rebuilt_cluster_id, .. } = context;
+    // Ignore the stored state if the inventory no longer has any etcd member.
+    let stored = last_known.filter(|_| !evidence.members.is_empty());
+    let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
+    let lineage = stored.map_or(Lineage::Unbroken, |it| Lineage::classify(evidence, it, doubts));
+    let is_trusted = |read: &&QuorumRead| {
+        rebuilt_cluster_id == Some(read.cluster_id)
+            || lineage == Lineage::Unbroken
+            || are_all_attested
+    };
+    let trusted_read = evidence.quorum_read.as_ref().filter(is_trusted);
+    // Once operators have attested all old voters, the stored state does not apply to the new cluster.
+    let stored = stored.filter(|_| !(are_all_attested && trusted_read.is_some()));
+    TrustedState { trusted_read, stored, lineage }
 }
 
 /// Judges every member of the inventory, and every listed member that is not in it. `shared` is the part of the context

@@ -370,7 +370,7 @@ impl Checker<'_> {
         };
         Some((
             ExprNodeKind::Fold(Box::new(Loop {
-                loop_kind,
+                kind: loop_kind,
                 collection: collection_node,
                 slot,
                 body,

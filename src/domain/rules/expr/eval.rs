@@ -346,13 +346,13 @@ impl Evaluator<'_, '_> {
         let is_reply = self.reply_reads > earlier_reads;
         let mut kept = vec![];
         let mut count = 0_usize;
-        let mut combined = Ok(loop_node.loop_kind == LoopKind::All);
+        let mut combined = Ok(loop_node.kind == LoopKind::All);
         for (position, item) in items.iter().enumerate() {
             let origin = path.clone().map(|path| (path, position));
             self.slots[loop_node.slot] = LoopSlot { value: item.clone(), origin, is_reply };
-            match loop_node.loop_kind {
+            match loop_node.kind {
                 LoopKind::All | LoopKind::Exists => {
-                    let decisive = loop_node.loop_kind == LoopKind::Exists;
+                    let decisive = loop_node.kind == LoopKind::Exists;
                     let body_result = self.eval_bool(&loop_node.body);
                     if body_result == Ok(decisive) || body_result == Err(EvalError::Spent) {
                         return body_result.map(Value::Bool);
@@ -368,7 +368,7 @@ impl Evaluator<'_, '_> {
                 LoopKind::Map => kept.push(self.eval(&loop_node.body)?),
             }
         }
-        match loop_node.loop_kind {
+        match loop_node.kind {
             LoopKind::All | LoopKind::Exists => combined.map(Value::Bool),
             LoopKind::ExistsOne => Ok(Value::Bool(count == 1)),
             LoopKind::Filter | LoopKind::Map => Ok(Value::list(kept)),

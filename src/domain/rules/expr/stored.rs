@@ -121,7 +121,7 @@ fn push_flattened(node: &ExprNode, out: &mut Vec<FlatNode>) -> usize {
         ExprNodeKind::Fold(loop_node) => {
             let collection = push_flattened(&loop_node.collection, out);
             FlatNodeKind::Fold(
-                loop_node.loop_kind,
+                loop_node.kind,
                 collection,
                 loop_node.slot,
                 push_flattened(&loop_node.body, out),
@@ -231,7 +231,7 @@ impl ExprTreeBuilder<'_> {
             FlatNodeKind::Fold(loop_kind, collection, slot, body) => {
                 let (collection, body) = (self.take_node(collection)?, self.take_node(body)?);
                 ExprNodeKind::Fold(Box::new(Loop {
-                    loop_kind,
+                    kind: loop_kind,
                     collection,
                     slot: self.checked_slot(slot)?,
                     body,

@@ -96,7 +96,7 @@ pub(super) enum PathSelector {
 /// A loop over the items of a list or the keys of a map.
 #[derive(Debug, PartialEq)]
 pub(super) struct Loop {
-    pub(super) loop_kind: LoopKind,
+    pub(super) kind: LoopKind,
     pub(super) collection: ExprNode,
     /// The index of the slot that holds the loop variable.
     pub(super) slot: usize,

@@ -96,15 +96,13 @@ pub(crate) fn parse_with_hooks(
     let is_helper = fields.get("helper").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let (params_node, let_node) = (fields.get("params"), fields.get("let"));
     let timeout = fields.get("timeout").and_then(|node| duration(node, &TIMEOUT_RANGE, sink));
-    let steps = fields.require("steps", sink);
-    let verify = fields.get("verify");
+    let (steps, verify) = (fields.require("steps", sink), fields.get("verify"));
     fields.finish(sink);
 
     let destroys = destroys.map(|node| (read_destruction_level(node, sink), node.span.clone()));
     let level = destroys.as_ref().map_or(DestructionLevel::Nothing, |(level, _)| *level);
     let params = params_node.map_or_default(|node| params::parse_params(node, sink));
-    let params_type = params::params_record_type(params_node, &params);
-    let outer = VariableScope::new(variables(params_type));
+    let outer = VariableScope::new(variables(params::params_record_type(params_node, &params)));
     let mut scope = outer.clone();
     if let Some(node) = let_node {
         scope.read_definitions(node, &all_step_nodes(steps), sink);

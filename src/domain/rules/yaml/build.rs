@@ -140,7 +140,7 @@ impl YamlTreeBuilder<'_> {
                 self.attach_node(node);
             }
             Event::Alias { anchor_id, .. } => {
-                alias_depth = self.expand_alias(anchor_id, range.clone())
+                alias_depth = self.expand_alias(anchor_id, range.clone());
             }
             Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);

@@ -129,7 +129,7 @@ fn scan_line_for_mistakes(
         match c {
             '#' if previous_char.is_whitespace() => return,
             '"' | '\'' if previous_char.is_whitespace() || "[{,:(".contains(previous_char) => {
-                quote = Some(c)
+                quote = Some(c);
             }
             '$' if !open_brackets.is_empty() && line[at + 1..].starts_with('{') => {
                 let end =

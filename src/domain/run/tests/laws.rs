@@ -258,20 +258,16 @@ impl RunSimulation<'_> {
                 self.apply_and_replay(vec![event]);
             }
             WorkItem::Entry(key, _, entry) | WorkItem::RetryEntry(key, _, entry, _) => {
-                let tries = self
-                    .run
-                    .cleanup_entries
-                    .get(key)
-                    .map_or(1, super::StepRun::next_attempt_number);
+                let entry_run = self.run.cleanup_entries.get(key);
+                let tries = entry_run.map_or(1, super::StepRun::next_attempt_number);
                 let last = entry.retry.is_final_attempt(tries, &tool_failure());
                 self.simulate_entry_start(key, last, goes_wrong);
             }
             WorkItem::ResolveEntry(key, _, entry) => {
                 // The running attempt is already included in `attempts`.
                 let row = &self.run.cleanup_entries[key];
-                let last = entry
-                    .retry
-                    .is_final_attempt(row.attempts - row.attempts_before_resume, &tool_failure());
+                let tries = row.attempts - row.attempts_before_resume;
+                let last = entry.retry.is_final_attempt(tries, &tool_failure());
                 let event = if goes_wrong {
                     entry_failed(key.clone(), last)
                 } else {

@@ -211,7 +211,7 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
             ScopeWalkStatus::Busy => return ScopeWalkStatus::Busy,
             ScopeWalkStatus::Failed if on_error == OnError::Fail => return ScopeWalkStatus::Failed,
             ScopeWalkStatus::Failed | ScopeWalkStatus::Finished => {
-                self.out.failed.truncate(failure_count)
+                self.out.failed.truncate(failure_count);
             }
         }
         if !has_finalizers(steps) {

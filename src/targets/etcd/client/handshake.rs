@@ -38,7 +38,7 @@ impl Handshake {
             expiries.push(Validity::of_der(der)?.until);
         }
         // A CA bundle may hold certificates that had already expired, and that this handshake did not need.
-        let now = Time(jiff::Timestamp::now().as_millisecond());
+        let now = now();
         expiries.extend(files.expiries.iter().copied().filter(|until| *until > now));
         let tls = TlsSession { files, valid_until: expiries.into_iter().min()? };
         Some(Self { address: tcp.peer_addr().ok()?.ip(), tls: Some(tls) })

@@ -162,12 +162,8 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 let mut guards = if playbook.only_reads() {
                     Vec::new()
                 } else {
-                    component_for(response.about).guards(
-                        cell,
-                        subject,
-                        &response.guards,
-                        /* approver_decides */ false,
-                    )
+                    let (component, approver_decides) = (component_for(response.about), false);
+                    component.guards(cell, subject, &response.guards, approver_decides)
                 };
                 // The run checks this guard again, and then requests approval.
                 guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));

@@ -515,7 +515,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
         despite_pause,
         despite_maintenance,
         only_reads,
-        component_guards: component_guards,
+        component_guards,
         ..guard_inputs
     };
     let limits = (&ledger, &guards);

@@ -49,16 +49,11 @@ impl StepGates<'_, '_> {
         // If the playbook has no `approve` step, the executor requested approval after every `expect` had run. They may
         // have become false during the wait, so repeat them in that case too.
         let was_approved_without_step = || {
+            let cell = &self.executor.draft.cell;
             run.approval.is_some()
                 && run.last_approval_digest().is_none()
                 && !run.has_changed(ChangeScope::affects_cluster)
-                && !self
-                    .executor
-                    .draft
-                    .cell
-                    .subject_of_run(run)
-                    .about
-                    .is_repaired_through_kubernetes()
+                && !cell.subject_of_run(run).about.is_repaired_through_kubernetes()
         };
         if !changes_cluster(at.step)
             || !(self.executor.work.was_interrupted || was_approved_without_step())

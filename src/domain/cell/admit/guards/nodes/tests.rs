@@ -154,7 +154,7 @@ fn excluded_node_is_not_repaired() {
         (
             |node| {
                 node.controller_annotations =
-                    vec![("weave.works/kured-reboot-in-progress".into(), "x".into())]
+                    vec![("weave.works/kured-reboot-in-progress".into(), "x".into())];
             },
             "kured",
         ),
