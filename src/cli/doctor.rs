@@ -201,5 +201,5 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
 }
 
 fn inventory_mismatch<T>(standing: Option<&SourceTrust<T>>) -> Option<&str> {
-    if let SourceTrust::Wrong { report: said, .. } = standing? { Some(said) } else { None }
+    if let SourceTrust::Misconfigured { report: said, .. } = standing? { Some(said) } else { None }
 }

@@ -85,8 +85,8 @@ pub(super) fn cluster_of(
         | OperatorCommand::Pause { cluster, .. }
         | OperatorCommand::Unpause(cluster, _)
         | OperatorCommand::ResetBreaker(cluster, _)
-        | OperatorCommand::Look(cluster)
-        | OperatorCommand::Examine(cluster) => Ok(cluster.clone()),
+        | OperatorCommand::Probe(cluster)
+        | OperatorCommand::Preflight(cluster) => Ok(cluster.clone()),
         OperatorCommand::Run(by_hand) => Ok(by_hand.cluster.clone()),
     }
 }

@@ -50,7 +50,7 @@ impl Handle {
 
     /// Probes a cluster from every source and waits for the results. Returns immediately for an unknown cluster.
     pub async fn probe_now(&self, cluster: ClusterName) {
-        drop(self.command(OperatorCommand::Look(cluster)).await);
+        drop(self.command(OperatorCommand::Probe(cluster)).await);
     }
 
     /// Reads the published state without involving the main loop. Returns `None` if the engine has stopped.

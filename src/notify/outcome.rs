@@ -93,7 +93,7 @@ fn outcome_notification(source: Source<'_>, run: &Run) -> Option<Notification> {
         Outcome::Succeeded | Outcome::Cancelled => Kind::Finished,
         // A diagnostic pages nobody.
         _ if is_diagnostic => Kind::Finished,
-        Outcome::Undone | Outcome::Failed | Outcome::Parked => Kind::Failed,
+        Outcome::Undone | Outcome::Failed | Outcome::Abandoned => Kind::Failed,
     };
     // The incident's escalation carries the run's message.
     let has_escalated = run.incident.is_some() && !is_diagnostic && run.escalation().is_some();

@@ -15,7 +15,7 @@ impl FakeTarget {
     /// The result of a full etcd probe.
     pub fn answer_etcd_probe(&self, now: Time) -> Input {
         let world = self.lock_model();
-        Input::Looked(Box::new(EtcdProbeResult {
+        Input::EtcdProbed(Box::new(EtcdProbeResult {
             began: now,
             evidence: limit_to_endpoints(&world, look::probe_cluster(&world, now)),
             is_shallow: false,
@@ -27,7 +27,7 @@ impl FakeTarget {
     /// The result of a probe of the API servers and nodes. The API server must not be set to hang.
     pub fn answer_node_probe(&self, request: &NodeProbeRequest, now: Time) -> Input {
         let probed = self.probe_kubernetes(request.list_leases, || now).now_or_never();
-        Input::NodesLooked(probed.map(|(servers, nodes)| {
+        Input::NodesProbed(probed.map(|(servers, nodes)| {
             let hosts = self.probe_hosts(&request.hosts, now);
             let pods =
                 request.pods.iter().map(|node| (node.clone(), self.pods_stuck_on(node.as_str())));

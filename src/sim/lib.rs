@@ -300,7 +300,7 @@ impl FakeTarget {
             SimulatedChange::OwnCertificateExpired(is) => {
                 self.lock_model().certificates.is_own_expired = *is;
             }
-            SimulatedChange::Blind(is) => self.set_network_isolated(*is),
+            SimulatedChange::Isolated(is) => self.set_network_isolated(*is),
             SimulatedChange::Machine(name, state) => self.set_machine_state(name, *state),
             SimulatedChange::Controller(name, state) => self.set_controller_state(name, *state),
             SimulatedChange::Condition(node, condition, holds) => {

@@ -270,7 +270,7 @@ fn data_reading(machine: &SimMachine) -> DataDirReading {
     let mark = machine.data.as_ref().map(|data| data.mark.to_string());
     let is_mounted = !machine.places.contains_key(UNMOUNTED_DATA_KEY);
     let disk = if is_mounted { "the simulated data disk" } else { "the simulated system disk" };
-    let disk = FileSystemId::Lasting(disk.into());
+    let disk = FileSystemId::Persistent(disk.into());
     let volumes = vec![Volume { mount: "/".into(), file_system: disk }];
     let owner = machine.data.as_ref().map(|data| data.id);
     let exit = if machine.is_stopped_cleanly { MemberExit::Stopped } else { MemberExit::Crashed };

@@ -308,8 +308,8 @@ async fn apply_timeline_event(
         ScenarioEventKind::AttestOff(node) => {
             Ok(OperatorCommand::AttestOff(stage.cluster_name().clone(), node.as_str().into(), said))
         }
-        ScenarioEventKind::Order(verb) => build_operator_command(*verb, None, said, stage)?,
-        ScenarioEventKind::OrderForNode(verb, node) => {
+        ScenarioEventKind::Command(verb) => build_operator_command(*verb, None, said, stage)?,
+        ScenarioEventKind::CommandForNode(verb, node) => {
             build_operator_command(*verb, Some(node.as_str()), said, stage)?
         }
         ScenarioEventKind::ResetBreaker => {

@@ -163,7 +163,7 @@ fn reason_help(reason: Reason) -> &'static str {
             "The probes neither confirm nor rule out the failure. \
              Run `quorate clusters CLUSTER` to see which readings are missing."
         }
-        Reason::Blind => {
+        Reason::Isolated => {
             "quorate cannot reach any other target either, so it may be network-isolated. \
              Check the network of the host that runs quorate."
         }

@@ -55,14 +55,14 @@ pub enum AlertArrival {
     /// The alert repeats the known state, and needs no write.
     Repeat(i64),
     /// The message is ignored as stale: it is about an earlier period of firing that has already ended.
-    OldNews(i64),
+    Stale(i64),
 }
 
 impl AlertArrival {
     /// The row ID.
     pub fn id(self) -> i64 {
         match self {
-            Self::New(id) | Self::Changed(id) | Self::Repeat(id) | Self::OldNews(id) => id,
+            Self::New(id) | Self::Changed(id) | Self::Repeat(id) | Self::Stale(id) => id,
         }
     }
 
@@ -70,7 +70,7 @@ impl AlertArrival {
     pub fn needs_write(self) -> bool {
         match self {
             Self::New(_) | Self::Changed(_) => true,
-            Self::Repeat(_) | Self::OldNews(_) => false,
+            Self::Repeat(_) | Self::Stale(_) => false,
         }
     }
 }

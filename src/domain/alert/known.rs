@@ -146,7 +146,7 @@ impl Alert {
                 self.has_ignored_firing = true;
                 ignored_as_stale.insert(self.id);
             }
-            return AlertArrival::OldNews(self.id);
+            return AlertArrival::Stale(self.id);
         }
         let is_first_delivery = incoming.firing && !self.delivered;
         self.delivered |= incoming.firing;
@@ -166,7 +166,7 @@ impl Alert {
     ) -> AlertArrival {
         let began_before_resolve = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
         if !self.firing && began_before_resolve && self.changed_at >= request.requested_at {
-            return AlertArrival::OldNews(self.id);
+            return AlertArrival::Stale(self.id);
         }
         let changed = !self.listed || (request.counts_as_delivery && !self.delivered);
         self.listed = true;

@@ -68,7 +68,7 @@ fn assert_arrivals(deliveries: Vec<(Incoming, AlertArrival)>, firing: bool) -> A
         let (row, text) = (alerts.get(1).map(|alert| alert.to_row()), format!("{incoming:?}"));
         let seen = deliver(&mut alerts, incoming, Time(now));
         assert_eq!(seen, expected, "{text}");
-        if !seen.needs_write() && seen == AlertArrival::OldNews(1) {
+        if !seen.needs_write() && seen == AlertArrival::Stale(1) {
             assert_eq!(alerts.get(1).map(|alert| alert.to_row()), row, "{text}");
         }
     }
@@ -80,7 +80,7 @@ fn assert_arrivals(deliveries: Vec<(Incoming, AlertArrival)>, firing: bool) -> A
 const NEW: AlertArrival = AlertArrival::New(1);
 const CHANGED: AlertArrival = AlertArrival::Changed(1);
 const REPEAT: AlertArrival = AlertArrival::Repeat(1);
-const STALE: AlertArrival = AlertArrival::OldNews(1);
+const STALE: AlertArrival = AlertArrival::Stale(1);
 
 /// Real label sets and the fingerprints that Alertmanager sent with them.
 #[test]

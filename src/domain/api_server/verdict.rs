@@ -59,11 +59,11 @@ pub enum ApiServerStatus {
     /// The host responds, but the API server's port does not.
     Gone,
     /// The server is reachable, but TLS or authentication fails. quorate's credentials need fixing.
-    Refuses,
+    RejectsCredentials,
     /// The server is ready when probed from its host, but quorate cannot reach it.
-    Unreached,
+    ReadyOnlyLocally,
     /// The server does not respond, and no probe of its host explains why.
-    Silent,
+    Unresponsive,
 }
 
 impl ApiServerStatus {
@@ -74,7 +74,7 @@ impl ApiServerStatus {
             Self::NoEtcd | Self::Stopping | Self::Starting | Self::Failing | Self::Gone => {
                 Some(false)
             }
-            Self::Refuses | Self::Unreached | Self::Silent => None,
+            Self::RejectsCredentials | Self::ReadyOnlyLocally | Self::Unresponsive => None,
         }
     }
 }
@@ -156,13 +156,13 @@ fn overall_verdict(servers: &[ApiServerAssessment]) -> (ApiServerVerdict, String
         };
         return (ApiServerVerdict::Degraded, text);
     }
-    if !reasons_where(|status| status == ApiServerStatus::Refuses).is_empty() {
+    if !reasons_where(|status| status == ApiServerStatus::RejectsCredentials).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check quorate's credentials and CA, and the server's certificate"),
         );
     }
-    if !reasons_where(|status| status == ApiServerStatus::Unreached).is_empty() {
+    if !reasons_where(|status| status == ApiServerStatus::ReadyOnlyLocally).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check the load balancer, routes and firewalls"),
@@ -189,11 +189,11 @@ fn assess_server(
         .as_ref()
         .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.readiness.as_ref());
     let (status, why) = match classify_server(server, is_host_reachable) {
-        (ApiServerStatus::Gone | ApiServerStatus::Silent, _)
+        (ApiServerStatus::Gone | ApiServerStatus::Unresponsive, _)
             if readiness_on_host.is_some_and(|reply| reply.failing.is_empty()) =>
         {
             (
-                ApiServerStatus::Unreached,
+                ApiServerStatus::ReadyOnlyLocally,
                 format!("ready on its host, but unreachable at {}", server.url),
             )
         }
@@ -217,7 +217,10 @@ fn classify_server(server: &ApiServerProbe, is_host_reachable: bool) -> (ApiServ
         (ReadingValue::Unknown { detail, .. }, _) => detail,
     };
     if let Some(refusal) = server.ready.rejection_reason() {
-        return (ApiServerStatus::Refuses, format!("reachable, but cannot be queried: {refusal}"));
+        return (
+            ApiServerStatus::RejectsCredentials,
+            format!("reachable, but cannot be queried: {refusal}"),
+        );
     }
     if is_host_reachable {
         return (
@@ -225,7 +228,7 @@ fn classify_server(server: &ApiServerProbe, is_host_reachable: bool) -> (ApiServ
             format!("the host responds, but the API server does not: {error}"),
         );
     }
-    (ApiServerStatus::Silent, error.to_string())
+    (ApiServerStatus::Unresponsive, error.to_string())
 }
 
 fn etcd_unreachable_status() -> (ApiServerStatus, String) {

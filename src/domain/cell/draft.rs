@@ -87,7 +87,8 @@ impl CellDraft {
 
     pub(super) fn apply_input(&mut self, input: &Input) {
         self.route_input(input);
-        if matches!(input, Input::Looked(_) | Input::LookFailed(_) | Input::NodesLooked(_)) {
+        if matches!(input, Input::EtcdProbed(_) | Input::EtcdProbeFailed(_) | Input::NodesProbed(_))
+        {
             self.cell.update_onsets(self.now);
         }
     }
@@ -97,21 +98,21 @@ impl CellDraft {
             Input::Alerts { alerts, forgotten, arrived } => {
                 self.incident_handler().ingest_alerts(alerts, forgotten, *arrived);
             }
-            Input::Looked(result) => self.observer().apply_etcd_probe(result),
-            Input::LookFailed(why) => self.observer().handle_probe_failure(why),
+            Input::EtcdProbed(result) => self.observer().apply_etcd_probe(result),
+            Input::EtcdProbeFailed(why) => self.observer().handle_probe_failure(why),
             Input::PowerProbed(found) => self.observer().apply_power_probe(found),
-            Input::NodesLooked(result) => self.observer().apply_node_probe(result.as_deref()),
+            Input::NodesProbed(result) => self.observer().apply_node_probe(result.as_deref()),
             Input::Queried { incident, began, results } => {
                 self.observer().apply_query_results(*incident, *began, results);
             }
-            Input::RunLooked(result) => self.deliver_run_probe(result),
+            Input::ProbedForRuns(result) => self.deliver_run_probe(result),
             Input::Called(answer) => {
                 self.executor(answer.key.run).apply_call_result(answer);
                 self.observer().keep_hash_comparison(&answer.key);
             }
-            Input::Reconciled => self.cell.probes.is_fetching_alerts = false,
+            Input::AlertsFetched => self.cell.probes.is_fetching_alerts = false,
             Input::SilencesRead(reading) => self.cell.adopt_silences(reading),
-            Input::Examined(found) => self.observer().apply_preflight_results(found),
+            Input::PreflightDone(found) => self.observer().apply_preflight_results(found),
             Input::MonitoringSurveyed(survey) => self.observer().apply_monitoring_survey(survey),
             Input::Unmarked(follow_up, is_done) => {
                 self.cleaner().record_mark_removal(follow_up, *is_done);
@@ -119,10 +120,10 @@ impl CellDraft {
             Input::Cleaned(run, member, bytes) => {
                 self.cleaner().record_file_removal(*run, member, bytes);
             }
-            Input::Proved(follow_up, equal) => {
+            Input::DataCompared(follow_up, equal) => {
                 self.cleaner().record_data_comparison(follow_up, *equal);
             }
-            Input::Ordered(ticket, order) => {
+            Input::OperatorCommand(ticket, order) => {
                 self.command_handler().handle_command(*ticket, order.clone());
             }
             Input::Reload(setup) => self.reload(setup.clone()),

@@ -19,10 +19,10 @@ use crate::{
 /// Work for the engine, performed once the step's records are durable.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Probes etcd. Yields `Looked` or `LookFailed`.
-    Look(EtcdProbeRequest),
-    /// Probes the API servers and nodes. Yields `NodesLooked`.
-    LookAtNodes(NodeProbeRequest),
+    /// Probes etcd. Yields `EtcdProbed` or `EtcdProbeFailed`.
+    ProbeEtcd(EtcdProbeRequest),
+    /// Probes the API servers and nodes. Yields `NodesProbed`.
+    ProbeNodes(NodeProbeRequest),
     /// Probes power controllers. Yields `PowerProbed`.
     ProbePower(PowerProbeRequest),
     /// Runs an incident's Prometheus queries. Yields `Queried`.
@@ -34,20 +34,20 @@ pub enum Effect {
         /// The queries.
         queries: Vec<NamedPrometheusQuery>,
     },
-    /// Probes etcd for the open runs that need it. Yields `RunLooked`.
-    RunLook(ProbePace),
+    /// Probes etcd for the open runs that need it. Yields `ProbedForRuns`.
+    ProbeForRuns(ProbePace),
     /// Calls an action. Yields `Called`.
     Call(Box<ActionCallRequest>),
     /// Interrupts a call in flight, which then returns at once.
-    CutOff(CallKey),
+    InterruptCall(CallKey),
     /// Fetches the alerts from the cluster's Alertmanager, and separately its silences if they matter. Yields
-    /// `Reconciled`, and `SilencesRead` for the silences.
-    Reconcile,
+    /// `AlertsFetched`, and `SilencesRead` for the silences.
+    FetchAlerts,
     /// Runs the preflight checks, and removes whatever earlier runs left on the listed members. These are healthy
-    /// voters that no run is working on. Yields `Examined`.
-    Examine(Vec<MemberName>),
-    /// Compares the members' data again after a rebuild. Yields `Proved`.
-    Prove(FollowUp, Call),
+    /// voters that no run is working on. Yields `PreflightDone`.
+    Preflight(Vec<MemberName>),
+    /// Compares the members' data again after a rebuild. Yields `DataCompared`.
+    CompareData(FollowUp, Call),
     /// Removes the cordons, taints and pauses that a run left on Kubernetes objects. Yields `Unmarked`.
     Unmark(FollowUp, Vec<Call>),
     /// Deletes the snapshots and old data that a finished run kept on one member's host. Yields `Input::Cleaned`.
@@ -196,7 +196,7 @@ pub enum TelemetryEvent {
         is_first: bool,
     },
     /// A response is below its limit again.
-    Room {
+    BelowLimit {
         /// The response.
         response: ResponseName,
         /// True if the limit counts open incidents, false if it counts subjects (alerted objects, such as nodes).
@@ -205,7 +205,7 @@ pub enum TelemetryEvent {
         held: usize,
     },
     /// A member answers under another cluster's id.
-    Foreign {
+    ForeignMember {
         /// The member.
         member: MemberName,
         /// The cluster ID that the member reports.
@@ -218,9 +218,9 @@ pub enum TelemetryEvent {
     /// A new warning.
     Warned(Warning),
     /// A warning has cleared.
-    Mended(Warning),
+    WarningCleared(Warning),
     /// A probe returned no result.
-    LookFailed(Arc<str>),
+    ProbeFailed(Arc<str>),
 }
 
 /// The hosts whose power controllers a probe reads.

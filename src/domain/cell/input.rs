@@ -40,11 +40,11 @@ pub enum Input {
         arrived: Time,
     },
     /// An etcd probe has finished.
-    Looked(Box<EtcdProbeResult>),
+    EtcdProbed(Box<EtcdProbeResult>),
     /// An etcd probe returned no result, for this reason.
-    LookFailed(String),
+    EtcdProbeFailed(String),
     /// A probe of the API servers and nodes has finished. `None` if it returned no result.
-    NodesLooked(Option<Box<NodeProbeResult>>),
+    NodesProbed(Option<Box<NodeProbeResult>>),
     /// A probe of power controllers has finished.
     PowerProbed(Vec<(crate::base::id::HostName, crate::host::power::PowerReading)>),
     /// An incident's queries have finished.
@@ -57,27 +57,27 @@ pub enum Input {
         results: Vec<QueryResult>,
     },
     /// A run's probe has finished.
-    RunLooked(Box<RunProbeResult>),
+    ProbedForRuns(Box<RunProbeResult>),
     /// The result of an action call.
     Called(Box<ActionCallResult>),
     /// The request for the alerts in the cluster's Alertmanager has finished, successfully or not.
-    Reconciled,
+    AlertsFetched,
     /// The request for its silences has finished.
     SilencesRead(crate::alert::silence::SilenceReading),
     /// The results of the preflight checks. Empty if they timed out.
-    Examined(Vec<Finding>),
+    PreflightDone(Vec<Finding>),
     /// What the preflight checks found out about the cluster's monitoring. It precedes their results.
     MonitoringSurveyed(Box<super::admit::coverage::MonitoringSurvey>),
     /// The data comparison after a rebuild has finished. True if all members have the same data, false if they differ,
     /// `None` if they could not be compared.
-    Proved(FollowUp, Option<bool>),
+    DataCompared(FollowUp, Option<bool>),
     /// The removal of a run's cordons, taints and pauses has finished. True if all are gone, false if it must be
     /// retried.
     Unmarked(FollowUp, bool),
     /// The removal of a run's files for one member has finished: the bytes freed, or the error.
     Cleaned(RunId, MemberName, Result<u64, String>),
     /// An operator's command.
-    Ordered(Ticket, OperatorCommand),
+    OperatorCommand(Ticket, OperatorCommand),
     /// A new configuration.
     Reload(Arc<CellConfig>),
     /// A journal snapshot stores these incidents and runs as summaries, so the cell drops their details too.
@@ -156,7 +156,7 @@ pub enum ActionPhaseOutcome {
     /// The action's result.
     Acted(Result<CallSuccess, Failure>),
     /// The action never started, for this reason, and had no effect.
-    Unbegun(String),
+    NotStarted(String),
     /// Whether an earlier call took effect.
     Probed(InterruptedCallStatus),
 }

@@ -83,7 +83,7 @@ pub(super) fn apply_probe(
         prometheus_max: None,
         tools: None,
     };
-    let step = cell.step(&[Input::Looked(Box::new(result))], now);
+    let step = cell.step(&[Input::EtcdProbed(Box::new(result))], now);
     (step.next, step.telemetry)
 }
 
@@ -95,7 +95,7 @@ fn attest(cell: &Cell, member: &str) -> (Cell, Result<CommandReply, OperatorComm
         attribution: Attribution { by: "ann".into(), reason: "looked at it".into() },
         terms: AttestationOptions::valid_for(Duration::from_hours(1)),
     };
-    let step = cell.step(&[Input::Ordered(7, order)], NOW);
+    let step = cell.step(&[Input::OperatorCommand(7, order)], NOW);
     let answer = step.effects.into_iter().find_map(|effect| {
         if let Effect::Answer(7, answer) = effect { Some(answer) } else { None }
     });
@@ -108,7 +108,7 @@ fn attest(cell: &Cell, member: &str) -> (Cell, Result<CommandReply, OperatorComm
 fn probe_request_waits_for_next_probe() {
     let wanted = |effects: &[Effect]| {
         let probe = effects.iter().find_map(|effect| {
-            if let Effect::Look(wanted) = effect { Some(wanted.check_tools) } else { None }
+            if let Effect::ProbeEtcd(wanted) = effect { Some(wanted.check_tools) } else { None }
         });
         (probe, effects.iter().any(|effect| matches!(effect, Effect::Answer(7, Ok(_)))))
     };
@@ -122,12 +122,12 @@ fn probe_request_waits_for_next_probe() {
             prometheus_max: None,
             tools: None,
         };
-        Input::Looked(Box::new(result))
+        Input::EtcdProbed(Box::new(result))
     };
     let first = probed_cell().step(&[], NOW);
     assert_eq!(wanted(&first.effects), (Some(false), false));
-    let order = OperatorCommand::Look(first.next.name().clone());
-    let asked = first.next.step(&[Input::Ordered(7, order)], NOW);
+    let order = OperatorCommand::Probe(first.next.name().clone());
+    let asked = first.next.step(&[Input::OperatorCommand(7, order)], NOW);
     assert_eq!(wanted(&asked.effects), (None, false));
     let second = asked.next.step(&[result()], NOW);
     assert_eq!(wanted(&second.effects), (Some(true), false));
@@ -222,7 +222,7 @@ fn never_advises_stopping_unknown_cluster() {
 }
 
 fn foreign_note_is_old(note: &TelemetryEvent) -> Option<bool> {
-    if let TelemetryEvent::Foreign { is_old, .. } = note { Some(*is_old) } else { None }
+    if let TelemetryEvent::ForeignMember { is_old, .. } = note { Some(*is_old) } else { None }
 }
 
 /// A manual restore with the old cluster token recreates the old cluster and member IDs. Matching IDs must not make

@@ -85,7 +85,8 @@ pub struct Retention {
 impl Retention {
     /// The backups that are no longer wanted, newest first.
     pub fn expired(&self, backups: &[StoredBackup]) -> Vec<RunId> {
-        let (protected, covering) = (self.protected(backups), self.covering(backups));
+        let (protected, interval_backups) =
+            (self.protected(backups), self.interval_backups(backups));
         let newest = self.newest(backups);
         let (mut kept, mut expired) = (usize::from(newest.is_some()), Vec::new());
         for backup in backups.iter().filter(|backup| !protected.contains(&backup.run)) {
@@ -97,7 +98,7 @@ impl Retention {
                     kept += 1;
                     true
                 }
-                Some(old) => covering.contains(&old.run),
+                Some(old) => interval_backups.contains(&old.run),
                 None => kept < self.keep,
             };
             expired.extend((!stays).then_some(backup.run));
@@ -108,14 +109,15 @@ impl Retention {
     /// The backups to delete, in order, until `needed_bytes` more bytes are free. `None` if deleting all that may be
     /// deleted would not free that much.
     pub fn to_free(&self, backups: &[StoredBackup], needed_bytes: u64) -> Option<Vec<RunId>> {
-        let (protected, covering) = (self.protected(backups), self.covering(backups));
+        let (protected, interval_backups) =
+            (self.protected(backups), self.interval_backups(backups));
         let expired = self.expired(backups);
         let frees_space =
             |backup: &&StoredBackup| backup.bytes > 0 && !protected.contains(&backup.run);
         let mut candidates: Vec<_> = backups.iter().filter(frees_space).collect();
         candidates.sort_by_key(|backup| {
             let is_wanted = backup.intact().is_some() && !expired.contains(&backup.run);
-            (is_wanted, covering.contains(&backup.run), backup.run)
+            (is_wanted, interval_backups.contains(&backup.run), backup.run)
         });
         let (mut freed, mut chosen) = (0_u64, Vec::new());
         for backup in candidates {
@@ -155,9 +157,9 @@ impl Retention {
             .collect()
     }
 
-    /// The backups that cover the period of `keep` scheduled ones, at least one interval apart. Because they stay, the
-    /// runs between them cannot shorten that period.
-    fn covering(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
+    /// One backup per interval, going back `(keep - 1) × interval`. These stay, so that a burst of manual backups cannot
+    /// push out the older scheduled ones.
+    fn interval_backups(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
         let (Some(interval), Some(newest)) = (self.interval, self.newest(backups)) else {
             return BTreeSet::new();
         };
@@ -169,14 +171,14 @@ impl Retention {
         }
         let intervals = u32::try_from(self.keep.saturating_sub(1)).unwrap_or(u32::MAX);
         let (period, mut covered) = (interval.saturating_mul(intervals), Duration::ZERO);
-        let mut covering = BTreeSet::new();
+        let mut interval_backups = BTreeSet::new();
         while covered < period
             && let Some(run) = spaced.pop()
         {
             covered = run_start(newest.run).since(run_start(run));
-            covering.insert(run);
+            interval_backups.insert(run);
         }
-        covering
+        interval_backups
     }
 }
 

@@ -49,7 +49,8 @@ pub enum BootRisk {
     /// It has lost its data.
     DataLost,
     /// It starts with `--force-new-cluster`.
-    Forced,
+    #[serde(rename = "forced")]
+    ForceNewCluster,
     /// Its data is not what it last served with.
     DataReplaced,
 }
@@ -60,7 +61,7 @@ impl BootRisk {
         [
             (matches!(state.data, Some(DataState::Empty)), Self::Empty),
             (state.permanence.is_some_and(|how| how != Permanence::Attested), Self::DataLost),
-            (state.forces.is_some(), Self::Forced),
+            (state.forces.is_some(), Self::ForceNewCluster),
             (state.data_replaced_reason.is_some(), Self::DataReplaced),
         ]
         .into_iter()
@@ -72,7 +73,7 @@ impl BootRisk {
         match self {
             Self::Empty => "has an empty data directory",
             Self::DataLost => "has lost its data",
-            Self::Forced => "starts with --force-new-cluster",
+            Self::ForceNewCluster => "starts with --force-new-cluster",
             Self::DataReplaced => "has other data than it last served with",
         }
     }

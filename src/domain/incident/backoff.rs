@@ -67,7 +67,8 @@ pub struct Attempt {
 impl Attempt {
     /// Whether it was tried and failed.
     pub(crate) fn is_failure(&self) -> bool {
-        !self.denied && matches!(self.outcome, Outcome::Failed | Outcome::Undone | Outcome::Parked)
+        !self.denied
+            && matches!(self.outcome, Outcome::Failed | Outcome::Undone | Outcome::Abandoned)
     }
 }
 
@@ -103,7 +104,7 @@ impl Ledger {
         match attempt.outcome {
             _ if attempt.denied => {} // Nothing was tried.
             Outcome::Succeeded => self.failures = 0,
-            Outcome::Failed | Outcome::Undone | Outcome::Parked => self.failures += 1,
+            Outcome::Failed | Outcome::Undone | Outcome::Abandoned => self.failures += 1,
             Outcome::Cancelled => {} // A cancelled attempt causes no backoff.
         }
         if attempt.destructive && !attempt.approved {

@@ -626,7 +626,7 @@ impl Incident {
         let has_run_with = |wanted| self.runs.iter().any(|(.., outcome)| *outcome == Some(wanted));
         // A failed or abandoned run leaves changes in place. They may have caused the recovery, so the subject does not
         // count as having recovered by itself.
-        let left_changes = has_run_with(Outcome::Failed) || has_run_with(Outcome::Parked);
+        let left_changes = has_run_with(Outcome::Failed) || has_run_with(Outcome::Abandoned);
         match (has_run_with(Outcome::Succeeded), self.was_confirmed) {
             (true, _) => IncidentOutcome::Recovered,
             (false, true) if self.is_escalated() || left_changes => IncidentOutcome::Escalated,

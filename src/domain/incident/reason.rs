@@ -31,7 +31,8 @@ pub enum Reason {
     /// The probes are inconclusive.
     Unknown,
     /// quorate appears to be network-isolated.
-    Blind,
+    #[strum(serialize = "blind")]
+    Isolated,
     /// Another incident of the cluster, such as a quorum loss, takes priority.
     Inhibited,
     /// An operator has paused the cluster.

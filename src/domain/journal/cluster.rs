@@ -131,14 +131,14 @@ impl ClusterState {
             Record::Attested(attested) => {
                 self.attested.insert(attested.member.clone(), attested.attestation.clone());
             }
-            Record::WordEnded(ended) => {
+            Record::AttestationEnded(ended) => {
                 self.attested.remove(&ended.member);
             }
             Record::Paused(paused) => self.paused = Some(paused.clone()),
             Record::Unpaused(_) => self.paused = None,
             Record::FollowUpSet(follow_up) => self.add_follow_up(follow_up),
             Record::FollowUpReported(report) => self.apply_follow_up_report(report),
-            Record::KeptChanged(RetainedFilesChanged { run, event }) => {
+            Record::RetainedFilesChanged(RetainedFilesChanged { run, event }) => {
                 if let Some(files) =
                     RetainedRunFiles::after_event(self.retained_files.get(run), event, at)
                 {

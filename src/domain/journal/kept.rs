@@ -74,12 +74,13 @@ pub enum RetentionClass {
     Replaced,
     /// The run succeeded without moving data aside, or failed and left nothing to roll back. Only an operator can
     /// decide to remove the files. They do not count towards `backups.keep`, so failed attempts never evict older data.
-    Untold,
+    #[serde(rename = "untold")]
+    OperatorDecides,
     /// The run was not fully rolled back, so this may be the only copy of a member's data.
     NotPutBack,
 }
 
-/// See [`super::record::Record::KeptChanged`].
+/// See [`super::record::Record::RetainedFilesChanged`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedFilesChanged {
     /// The run that left the files.
@@ -94,7 +95,8 @@ pub struct RetainedFilesChanged {
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum RetainedFilesEvent {
     /// The run ended and left these files.
-    Noted {
+    #[serde(rename = "noted")]
+    Retained {
         /// The files of each member.
         #[serde(rename = "aside")]
         members: Vec<RetainedMemberFiles>,
@@ -103,7 +105,8 @@ pub enum RetainedFilesEvent {
         class: RetentionClass,
     },
     /// Removal was requested. Nothing is removed until this record is durable.
-    Ordered {
+    #[serde(rename = "ordered")]
+    RemovalRequested {
         /// The requester.
         by: String,
         /// The reason for the request.
@@ -149,10 +152,10 @@ impl RetainedRunFiles {
     ) -> Option<Self> {
         let before = before.cloned();
         Some(match event.clone() {
-            RetainedFilesEvent::Noted { members, class } => {
+            RetainedFilesEvent::Retained { members, class } => {
                 Self { members, class, removal_request: None, removal_stopped: None }
             }
-            RetainedFilesEvent::Ordered { by, reason } => {
+            RetainedFilesEvent::RemovalRequested { by, reason } => {
                 Self { removal_request: Some((by, reason)), removal_stopped: None, ..before? }
             }
             RetainedFilesEvent::Removed { member, .. } => {

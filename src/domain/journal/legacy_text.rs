@@ -49,8 +49,9 @@ fn recover_run_fields(event: &mut RunEvent) {
         && let Some(settings) = &mut Arc::make_mut(plan).manual_or_scheduled
     {
         settings.attribution = rest.split_once(": ").map(|(_, reason)| attribution(by, reason));
-    } else if let RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, abandoned, .. } =
-        event
+    } else if let RunEvent::UnwindStarted {
+        outcome: Outcome::Abandoned, failure, abandoned, ..
+    } = event
     {
         let parts =
             failure.message.strip_prefix("abandoned by ").and_then(|it| it.split_once(": "));

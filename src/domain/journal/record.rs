@@ -57,7 +57,8 @@ pub struct FollowUp {
 #[serde(rename_all = "snake_case")]
 pub enum FollowUpKind {
     /// Verifies again that all members hold the same data.
-    Proof,
+    #[serde(rename = "proof")]
+    DataComparison,
     /// Watches for members of the old cluster that come back.
     #[serde(rename = "zombies")]
     OldMembers,
@@ -91,8 +92,8 @@ pub enum Record {
     LossAcknowledged(LossAcknowledgedRecord),
     /// An operator attested that a member is permanently lost.
     Attested(AttestedRecord),
-    /// An attestation ended before it expired. "Word" is the stored name for an attestation.
-    WordEnded(AttestationEnded),
+    /// An attestation ended before it expired.
+    AttestationEnded(AttestationEnded),
     /// An operator paused the cluster.
     Paused(Paused),
     /// An operator ended the pause.
@@ -104,7 +105,7 @@ pub enum Record {
     /// The health of one or more components changed.
     HealthChanged(HealthChanged),
     /// A run left files on the hosts, or their removal progressed.
-    KeptChanged(RetainedFilesChanged),
+    RetainedFilesChanged(RetainedFilesChanged),
     /// A node was disrupted or released, or the circuit breaker tripped or was reset.
     DisruptionChanged(DisruptionEvent),
     /// A running host was compared with its power controller's report, with a new result.
@@ -147,7 +148,7 @@ pub struct AttestedRecord {
     pub attestation: Attestation,
 }
 
-/// See [`Record::WordEnded`].
+/// See [`Record::AttestationEnded`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttestationEnded {
     /// The member whose attestation ended.
@@ -241,13 +242,13 @@ kinds! { Record {
     Self::LossRecorded(_) => "loss_recorded",
     Self::LossAcknowledged(_) => "loss_acknowledged",
     Self::Attested(_) => "attested",
-    Self::WordEnded(_) => "word_ended",
+    Self::AttestationEnded(_) => "word_ended",
     Self::Paused(_) => "paused",
     Self::Unpaused(_) => "unpaused",
     Self::FollowUpSet(_) => "watch_set",
     Self::FollowUpReported(_) => "watch_reported",
     Self::HealthChanged(_) => "health_changed",
-    Self::KeptChanged(_) => "kept_changed",
+    Self::RetainedFilesChanged(_) => "kept_changed",
     Self::DisruptionChanged(_) => "disruption_changed",
     Self::PowerMappingChecked(_) => "power_mapping_checked",
     Self::BootRiskChanged(_) => "boot_risk_changed",
@@ -275,13 +276,13 @@ impl Record {
             Self::LossRecorded(record) => serde_json::to_string(record),
             Self::LossAcknowledged(record) => serde_json::to_string(record),
             Self::Attested(record) => serde_json::to_string(record),
-            Self::WordEnded(record) => serde_json::to_string(record),
+            Self::AttestationEnded(record) => serde_json::to_string(record),
             Self::Paused(record) => serde_json::to_string(record),
             Self::Unpaused(record) => serde_json::to_string(record),
             Self::FollowUpSet(record) => serde_json::to_string(record),
             Self::FollowUpReported(record) => serde_json::to_string(record),
             Self::HealthChanged(record) => serde_json::to_string(record),
-            Self::KeptChanged(record) => serde_json::to_string(record),
+            Self::RetainedFilesChanged(record) => serde_json::to_string(record),
             Self::DisruptionChanged(record) => serde_json::to_string(record),
             Self::PowerMappingChecked(record) => serde_json::to_string(record),
             Self::BootRiskChanged(record) => serde_json::to_string(record),
@@ -316,13 +317,13 @@ impl Record {
             "loss_recorded" => serde_json::from_str(body).map(Self::LossRecorded),
             "loss_acknowledged" => serde_json::from_str(body).map(Self::LossAcknowledged),
             "attested" => serde_json::from_str(body).map(Self::Attested),
-            "word_ended" => serde_json::from_str(body).map(Self::WordEnded),
+            "word_ended" => serde_json::from_str(body).map(Self::AttestationEnded),
             "paused" => serde_json::from_str(body).map(Self::Paused),
             "unpaused" => serde_json::from_str(body).map(Self::Unpaused),
             "watch_set" => serde_json::from_str(body).map(Self::FollowUpSet),
             "watch_reported" => serde_json::from_str(body).map(Self::FollowUpReported),
             "health_changed" => serde_json::from_str(body).map(Self::HealthChanged),
-            "kept_changed" => serde_json::from_str(body).map(Self::KeptChanged),
+            "kept_changed" => serde_json::from_str(body).map(Self::RetainedFilesChanged),
             "disruption_changed" => serde_json::from_str(body).map(Self::DisruptionChanged),
             "power_mapping_checked" => serde_json::from_str(body).map(Self::PowerMappingChecked),
             "boot_risk_changed" => serde_json::from_str(body).map(Self::BootRiskChanged),

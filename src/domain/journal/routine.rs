@@ -80,7 +80,7 @@ impl PlaybookRunHistory {
                 (self.failed_step, self.pending_upload) = (None, None);
             }
             Outcome::Cancelled => {} // A cancelled run is not a failure.
-            Outcome::Failed | Outcome::Undone | Outcome::Parked => {
+            Outcome::Failed | Outcome::Undone | Outcome::Abandoned => {
                 let broken = run
                     .steps
                     .iter()

@@ -40,11 +40,11 @@ pub struct Heartbeats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeLeaseState {
     /// The lease was renewed recently.
-    Beats,
+    Renewed,
     /// The lease has not been renewed for this long.
-    Still(Duration),
+    Stale(Duration),
     /// The lease does not exist, or has not been observed for long enough.
-    Unheard,
+    Unobserved,
 }
 
 impl Heartbeats {
@@ -85,14 +85,14 @@ impl Heartbeats {
 
     /// The state of this node's lease.
     pub fn lease_state(&self, node: &NodeName) -> NodeLeaseState {
-        let Some(renewal) = self.renewals.get(node) else { return NodeLeaseState::Unheard };
+        let Some(renewal) = self.renewals.get(node) else { return NodeLeaseState::Unobserved };
         // Like the node controller, wait a quarter longer than the lease duration.
         let (unrenewed_for, limit) =
             (self.listed_at.since(renewal.since), renewal.duration * 5 / 4);
         match renewal.renewed_after {
-            _ if unrenewed_for > limit => NodeLeaseState::Still(unrenewed_for),
-            Some(_) => NodeLeaseState::Beats,
-            None => NodeLeaseState::Unheard,
+            _ if unrenewed_for > limit => NodeLeaseState::Stale(unrenewed_for),
+            Some(_) => NodeLeaseState::Renewed,
+            None => NodeLeaseState::Unobserved,
         }
     }
 
@@ -126,17 +126,17 @@ mod tests {
     /// Covers requirement E9 (tests/README.md).
     #[test]
     fn lease_state_follows_observed_renewals() {
-        let still = |seconds| NodeLeaseState::Still(Duration::from_secs(seconds));
-        check_lease_state(&[], NodeLeaseState::Unheard);
-        check_lease_state(&[(0, 5)], NodeLeaseState::Unheard);
-        check_lease_state(&[(0, 5), (10, 6)], NodeLeaseState::Beats);
-        check_lease_state(&[(0, 5), (10, 6), (40, 6), (60, 6)], NodeLeaseState::Beats);
+        let still = |seconds| NodeLeaseState::Stale(Duration::from_secs(seconds));
+        check_lease_state(&[], NodeLeaseState::Unobserved);
+        check_lease_state(&[(0, 5)], NodeLeaseState::Unobserved);
+        check_lease_state(&[(0, 5), (10, 6)], NodeLeaseState::Renewed);
+        check_lease_state(&[(0, 5), (10, 6), (40, 6), (60, 6)], NodeLeaseState::Renewed);
         check_lease_state(&[(0, 5), (10, 6), (40, 6), (61, 6)], still(51));
-        check_lease_state(&[(0, 5), (30, 5), (50, 5)], NodeLeaseState::Unheard);
+        check_lease_state(&[(0, 5), (30, 5), (50, 5)], NodeLeaseState::Unobserved);
         check_lease_state(&[(0, 5), (30, 5), (51, 5)], still(51));
-        check_lease_state(&[(0, 5), (30, 5), (51, 4)], NodeLeaseState::Beats);
+        check_lease_state(&[(0, 5), (30, 5), (51, 4)], NodeLeaseState::Renewed);
         // The gap between probes exceeds `PROBE_GAP_MAX`.
-        check_lease_state(&[(0, 5), (10, 6), (70, 6)], NodeLeaseState::Unheard);
+        check_lease_state(&[(0, 5), (10, 6), (70, 6)], NodeLeaseState::Unobserved);
     }
 
     /// A renewal is only known to have happened after the last probe that did not see it. `renewed_twice_since` must
@@ -168,10 +168,10 @@ mod tests {
         heartbeats.record_leases(std::slice::from_ref(&lease), Time(9_000), Time(9_000));
         assert_eq!(
             heartbeats.lease_state(&"n1".into()),
-            NodeLeaseState::Still(Duration::from_secs(9))
+            NodeLeaseState::Stale(Duration::from_secs(9))
         );
         heartbeats.clear_history();
         heartbeats.record_leases(&[lease], Time(10_000), Time(10_000));
-        assert_eq!(heartbeats.lease_state(&"n1".into()), NodeLeaseState::Unheard);
+        assert_eq!(heartbeats.lease_state(&"n1".into()), NodeLeaseState::Unobserved);
     }
 }

@@ -92,27 +92,27 @@ pub enum NodeVerdictReason {
     /// The kubelet reports that the node is not ready, with this reason and message.
     Kubelet(Arc<str>, Arc<str>),
     /// The lease has not been renewed for this long. The flag is true if the node is still marked `Ready`.
-    Still(Duration, bool),
+    LeaseStale(Duration, bool),
     /// The node controller has stopped hearing from the kubelet.
-    Lost,
+    KubeletUnresponsive,
     /// The kubelet has never posted a status.
-    NeverCame,
+    NeverReported,
     /// Many nodes are unreachable at once. Holds the shared explanation.
-    Together(Arc<str>),
+    ManyUnreachable(Arc<str>),
     /// The node is being deleted.
     Deleting,
     /// The node is cordoned.
     Cordoned,
     /// The node was created recently and has never been ready.
-    Young,
+    RecentlyCreated,
     /// Another remediation controller, upgrader or autoscaler has marked the node.
-    AtWork(&'static str),
+    HandledElsewhere(&'static str),
     /// The lease is being renewed, although the `Ready` condition is `Unknown`.
-    Renews,
+    LeaseRenewed,
     /// The API server recovered recently, so the node's status may be stale.
-    Settles,
+    ApiJustRecovered,
     /// The current node state cannot be read, for this reason.
-    Unread(Arc<str>),
+    Unreadable(Arc<str>),
 }
 
 impl fmt::Display for NodeVerdictReason {
@@ -120,10 +120,10 @@ impl fmt::Display for NodeVerdictReason {
         f.write_str(match self {
             Self::Ready => "the kubelet reports Ready",
             Self::Kubelet(reason, message) => return write!(f, "{reason}: {message}"),
-            Self::Still(span, false) => {
+            Self::LeaseStale(span, false) => {
                 return write!(f, "the lease has not been renewed for {}", text::duration(*span));
             }
-            Self::Still(span, true) => {
+            Self::LeaseStale(span, true) => {
                 let span = text::duration(*span);
                 return write!(
                     f,
@@ -131,17 +131,17 @@ impl fmt::Display for NodeVerdictReason {
                      controller-manager"
                 );
             }
-            Self::Lost => "the kubelet stopped posting node status",
-            Self::NeverCame => "the kubelet never posted node status",
-            Self::Together(why) | Self::Unread(why) => why,
+            Self::KubeletUnresponsive => "the kubelet stopped posting node status",
+            Self::NeverReported => "the kubelet never posted node status",
+            Self::ManyUnreachable(why) | Self::Unreadable(why) => why,
             Self::Deleting => "the node is being deleted",
             Self::Cordoned => "the node is cordoned",
-            Self::Young => "the node is new and has not become ready yet",
-            Self::AtWork(who) => who,
-            Self::Renews => {
+            Self::RecentlyCreated => "the node is new and has not become ready yet",
+            Self::HandledElsewhere(who) => who,
+            Self::LeaseRenewed => {
                 "the kubelet is renewing its lease, so the node's Ready=Unknown condition is stale"
             }
-            Self::Settles => {
+            Self::ApiJustRecovered => {
                 "the API server recovered recently, so the node's status may be stale"
             }
         })
@@ -296,7 +296,7 @@ pub(crate) fn judge(
         let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), inputs.now);
         let has_own_cordon = node.cordoned && own_cordons.contains(name);
         let (verdict, why) = match &stale_reason {
-            Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unread(why.clone())),
+            Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unreadable(why.clone())),
             None => {
                 assess_node(node, lease_state, (was_ready, has_own_cordon, shutdown_at), inputs)
             }
@@ -324,11 +324,13 @@ pub(crate) fn judge(
             was_ready: was_ready || verdict == NodeVerdict::Ready,
             lease_fresh: match lease_state {
                 _ if stale_reason.is_some() => None,
-                NodeLeaseState::Beats => Some(true),
-                NodeLeaseState::Still(_) => Some(false),
+                NodeLeaseState::Renewed => Some(true),
+                NodeLeaseState::Stale(_) => Some(false),
                 // A kubelet that never reported has no lease to renew.
-                NodeLeaseState::Unheard if inputs.is_settled && node.ready.is_none() => Some(false),
-                NodeLeaseState::Unheard => None,
+                NodeLeaseState::Unobserved if inputs.is_settled && node.ready.is_none() => {
+                    Some(false)
+                }
+                NodeLeaseState::Unobserved => None,
             },
             renewed_twice_since: inputs
                 .heartbeats
@@ -362,21 +364,21 @@ fn assess_node(
     let ready = node.ready.as_ref();
     let is_ready = ready.and_then(|ready| ready.is_true);
     let (verdict, why) = match (lease_state, is_ready) {
-        (NodeLeaseState::Unheard, _) if !inputs.is_settled => {
-            return (NodeVerdict::Unknown, NodeVerdictReason::Settles);
+        (NodeLeaseState::Unobserved, _) if !inputs.is_settled => {
+            return (NodeVerdict::Unknown, NodeVerdictReason::ApiJustRecovered);
         }
-        (NodeLeaseState::Still(span), _) => {
+        (NodeLeaseState::Stale(span), _) => {
             // The span counts from when this process first read the lease.
             let ready =
                 node.conditions.iter().find(|it| &*it.name == "Ready" && is_ready.is_none());
             let lost_at = ready.and_then(|ready| ready.since);
             let span = lost_at.map_or(span, |at| span.max(inputs.now.since(at)));
-            (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, is_ready == Some(true)))
+            (NodeVerdict::Unreachable, NodeVerdictReason::LeaseStale(span, is_ready == Some(true)))
         }
-        (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(true)) => {
+        (NodeLeaseState::Renewed | NodeLeaseState::Unobserved, Some(true)) => {
             return (NodeVerdict::Ready, NodeVerdictReason::Ready);
         }
-        (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(false)) => {
+        (NodeLeaseState::Renewed | NodeLeaseState::Unobserved, Some(false)) => {
             let field = |text: fn(&_) -> &Arc<str>| ready.map(text).cloned().unwrap_or_default();
             let why = NodeVerdictReason::Kubelet(
                 field(|ready| &ready.reason),
@@ -384,17 +386,22 @@ fn assess_node(
             );
             (NodeVerdict::NotReady, why)
         }
-        (NodeLeaseState::Beats, None) => return (NodeVerdict::Unknown, NodeVerdictReason::Renews),
-        (NodeLeaseState::Unheard, None) if ready.is_none() => {
-            (NodeVerdict::Unreachable, NodeVerdictReason::NeverCame)
+        (NodeLeaseState::Renewed, None) => {
+            return (NodeVerdict::Unknown, NodeVerdictReason::LeaseRenewed);
         }
-        (NodeLeaseState::Unheard, None) => (NodeVerdict::Unreachable, NodeVerdictReason::Lost),
+        (NodeLeaseState::Unobserved, None) if ready.is_none() => {
+            (NodeVerdict::Unreachable, NodeVerdictReason::NeverReported)
+        }
+        (NodeLeaseState::Unobserved, None) => {
+            (NodeVerdict::Unreachable, NodeVerdictReason::KubeletUnresponsive)
+        }
     };
     let is_shut_down = shutdown_at.is_some_and(|at| inputs.now.since(at) < SHUTDOWN_GRACE);
     exclusion_reason(node, was_ready, inputs.now)
         .filter(|why| !(has_own_cordon && *why == NodeVerdictReason::Cordoned))
-        .or(is_shut_down
-            .then_some(NodeVerdictReason::AtWork("the node has reported a graceful shutdown")))
+        .or(is_shut_down.then_some(NodeVerdictReason::HandledElsewhere(
+            "the node has reported a graceful shutdown",
+        )))
         .map_or((verdict, why), |why| (NodeVerdict::Excluded, why))
 }
 
@@ -404,12 +411,13 @@ fn exclusion_reason(node: &Node, was_ready: bool, now: Time) -> Option<NodeVerdi
         return Some(NodeVerdictReason::Deleting);
     }
     if let Some(activity) = others::other_controller_activity(node) {
-        return Some(NodeVerdictReason::AtWork(activity));
+        return Some(NodeVerdictReason::HandledElsewhere(activity));
     }
     if node.cordoned {
         return Some(NodeVerdictReason::Cordoned);
     }
-    (!was_ready && now.since(node.created) < NEW_NODE_GRACE).then_some(NodeVerdictReason::Young)
+    (!was_ready && now.since(node.created) < NEW_NODE_GRACE)
+        .then_some(NodeVerdictReason::RecentlyCreated)
 }
 
 impl Judgement {
@@ -461,7 +469,7 @@ impl Judgement {
         )
         .into();
         for state in &mut unreachable {
-            state.why = NodeVerdictReason::Together(text.clone());
+            state.why = NodeVerdictReason::ManyUnreachable(text.clone());
         }
         self.shared_cause = Some(text);
     }

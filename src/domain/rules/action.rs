@@ -512,7 +512,7 @@ pub enum ErrorKind {
     Conflict,
     /// The revision changed during a comparison.
     Moved,
-    /// Permission was denied.
+    /// Permission was denied, or an operator denied or stopped the run.
     Denied,
     /// The target does not exist.
     NotFound,

@@ -49,13 +49,15 @@ pub enum Outcome {
     /// The run was cancelled before the point of no return and rolled back, for example because the cluster recovered.
     Cancelled,
     /// The run was abandoned, by an operator or to make way for a more urgent repair.
-    Parked,
+    #[serde(rename = "parked")]
+    #[strum(serialize = "parked")]
+    Abandoned,
 }
 
 impl Outcome {
     /// Every outcome.
     pub const ALL: [Self; 5] =
-        [Self::Succeeded, Self::Failed, Self::Undone, Self::Cancelled, Self::Parked];
+        [Self::Succeeded, Self::Failed, Self::Undone, Self::Cancelled, Self::Abandoned];
 
     /// The outcome's name in labels and JSON.
     pub fn label(self) -> &'static str {
@@ -65,7 +67,7 @@ impl Outcome {
     /// The display name for an outcome label. `parked` is shown as "abandoned", because a finished run no longer waits
     /// for an operator.
     pub fn display_name(label: &str) -> &str {
-        if label == Self::Parked.label() { "abandoned" } else { label }
+        if label == Self::Abandoned.label() { "abandoned" } else { label }
     }
 }
 

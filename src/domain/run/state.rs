@@ -148,7 +148,7 @@ impl Unwind {
     /// Whether the run was abandoned, either by an operator who has investigated or to make way for a more urgent
     /// repair.
     pub fn is_abandoned(&self) -> bool {
-        self.outcome == Outcome::Parked
+        self.outcome == Outcome::Abandoned
     }
 }
 

@@ -161,7 +161,7 @@ impl<'t> AlertMerge<'t> {
             self.rows.push(AlertRow { id, body: Some(alert.to_row()) });
             self.undo.push(AlertUndo { id, before });
         }
-        if seen == AlertArrival::OldNews(id) {
+        if seen == AlertArrival::Stale(id) {
             self.tally.old_news.push(alert);
         } else if let Some(cluster) = self.roll.name(alert.owner()) {
             self.gathered.add_alert(cluster, alert);

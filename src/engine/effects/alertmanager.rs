@@ -58,10 +58,10 @@ impl EffectRunner {
                 }
                 None => {}
             }
-            Input::Reconciled
+            Input::AlertsFetched
         };
         let cancel = cell_cancel.looks.clone();
-        self.spawn_cell_task(cell.name(), cancel, READ_TIMEOUT, work, |_| Input::Reconciled);
+        self.spawn_cell_task(cell.name(), cancel, READ_TIMEOUT, work, |_| Input::AlertsFetched);
     }
 
     fn spawn_silence_read(

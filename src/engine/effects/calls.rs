@@ -83,7 +83,7 @@ impl EffectRunner {
                 let prepared =
                     turn.stops.run_until_cancelled(epoch::prepare_cluster_for_run(&cluster)).await;
                 if prepared == Some(false) && matches!(what, CallPhase::Act(_)) {
-                    return ActionPhaseOutcome::Unbegun(
+                    return ActionPhaseOutcome::NotStarted(
                         "the cluster was paused before the step started".into(),
                     );
                 }
@@ -96,7 +96,7 @@ impl EffectRunner {
                 let _permit = match &what {
                     CallPhase::Act(_) => match turn.acquire_permits().await {
                         Ok(permit) => permit,
-                        Err(why) => return ActionPhaseOutcome::Unbegun(why.into()),
+                        Err(why) => return ActionPhaseOutcome::NotStarted(why.into()),
                     },
                     CallPhase::Before | CallPhase::Probe(_) => Vec::new(),
                 };
@@ -133,7 +133,7 @@ fn step_outcome_label(answer: &ActionPhaseOutcome) -> Option<&'static str> {
         }
         ActionPhaseOutcome::Acted(result) => Some(if result.is_ok() { "done" } else { "failed" }),
         ActionPhaseOutcome::Before(_)
-        | ActionPhaseOutcome::Unbegun(_)
+        | ActionPhaseOutcome::NotStarted(_)
         | ActionPhaseOutcome::Probed(_) => None,
     }
 }
@@ -150,7 +150,7 @@ pub(crate) fn not_started_input(wanted: ActionCallRequest) -> Option<Input> {
     let acts = matches!(wanted.phase, CallPhase::Act(_));
     let answer = || ActionCallResult {
         key: wanted.key,
-        result: ActionPhaseOutcome::Unbegun(SHUTDOWN_REASON.into()),
+        result: ActionPhaseOutcome::NotStarted(SHUTDOWN_REASON.into()),
     };
     acts.then(|| Input::Called(Box::new(answer())))
 }

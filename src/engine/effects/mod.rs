@@ -194,20 +194,22 @@ impl EffectRunner {
         let target = target.clone();
         let limit = cell.inventory().probe_timeout * 4 + PROBE_HANG_MARGIN;
         match effect {
-            Effect::Look(wanted) => {
+            Effect::ProbeEtcd(wanted) => {
                 self.spawn_cluster_probe(cell, target, wanted, (limit, last), cell_cancel);
             }
             Effect::ProbePower(wanted) => self.spawn_power_probe(name, target, wanted, cell_cancel),
-            Effect::LookAtNodes(wanted) => {
+            Effect::ProbeNodes(wanted) => {
                 self.spawn_node_probe(name, target, wanted, limit, cell_cancel);
             }
             Effect::Query { incident, began, queries } => {
                 self.spawn_queries(name, target, (incident, began, queries), limit, cell_cancel);
             }
-            Effect::RunLook(pace) => self.spawn_run_probe(name, target, pace, limit, cell_cancel),
+            Effect::ProbeForRuns(pace) => {
+                self.spawn_run_probe(name, target, pace, limit, cell_cancel)
+            }
             Effect::Call(wanted) => self.spawn_call(cell, target, *wanted, cell_cancel),
-            Effect::CutOff(key) => self.call_cancels.cancel_call(&key),
-            Effect::Prove(follow_up, proving) => {
+            Effect::InterruptCall(key) => self.call_cancels.cancel_call(&key),
+            Effect::CompareData(follow_up, proving) => {
                 let proof = cell.setup.catalogue.get(proving.action.as_str()).cloned();
                 if let Some(proof) = proof {
                     self.spawn_data_comparison(
@@ -225,7 +227,7 @@ impl EffectRunner {
             Effect::Clean(run, aside) => {
                 self.spawn_retained_data_cleanup(name, target, run, aside, cell_cancel);
             }
-            Effect::Examine(at_rest) => {
+            Effect::Preflight(at_rest) => {
                 self.publish_recovery_status(None, cell, &target, cell_cancel); // The previous status update may have failed.
                 let (probe_limits, hurry) = (self.probe_limits.clone(), cell_cancel.hurry.clone());
                 let routine = self.routine_probe_runtime(cell);
@@ -247,9 +249,9 @@ impl EffectRunner {
                         // If the engine has stopped, it needs no results either.
                         events.send(EngineEvent::Input(cluster, survey)).await.ok();
                     }
-                    Input::Examined(found)
+                    Input::PreflightDone(found)
                 };
-                let failed = |_| Input::Examined(Vec::new());
+                let failed = |_| Input::PreflightDone(Vec::new());
                 self.spawn_cell_task(name, cell_cancel.looks.clone(), Duration::MAX, work, failed);
             }
             Effect::Renew(run) => {
@@ -260,7 +262,7 @@ impl EffectRunner {
                 let work = async move { target.unclaim(run).await }.map(|()| Input::Wake);
                 self.spawn_cell_task(name, cell_cancel.looks.clone(), limit, work, |_| Input::Wake);
             }
-            Effect::Reconcile | Effect::Answer(..) => {} // The main loop handles these itself.
+            Effect::FetchAlerts | Effect::Answer(..) => {} // The main loop handles these itself.
         }
     }
 
@@ -322,15 +324,15 @@ impl EffectRunner {
                 )
             };
             match probe_limits.run_within_limits(last, &hurry, look).await {
-                Ok(looked) => Input::Looked(Box::new(looked)),
-                Err(_) => Input::LookFailed(format!(
+                Ok(looked) => Input::EtcdProbed(Box::new(looked)),
+                Err(_) => Input::EtcdProbeFailed(format!(
                     "the probe did not finish within {}",
                     format_duration(limit)
                 )),
             }
         };
         let cancel = cell_cancel.looks.clone();
-        self.spawn_cell_task(cell.name(), cancel, Duration::MAX, work, Input::LookFailed);
+        self.spawn_cell_task(cell.name(), cancel, Duration::MAX, work, Input::EtcdProbeFailed);
     }
 
     fn spawn_run_probe(
@@ -351,9 +353,10 @@ impl EffectRunner {
                 ProbePace::Brief => Depth::Brief,
             };
             let evidence = Some(target.assess(depth, &now).await);
-            Input::RunLooked(Box::new(RunProbeResult { began, evidence }))
+            Input::ProbedForRuns(Box::new(RunProbeResult { began, evidence }))
         };
-        let failed = move |_| Input::RunLooked(Box::new(RunProbeResult { began, evidence: None }));
+        let failed =
+            move |_| Input::ProbedForRuns(Box::new(RunProbeResult { began, evidence: None }));
         self.spawn_cell_task(name, cell_cancel.looks.clone(), limit, work, failed);
     }
 
@@ -370,11 +373,11 @@ impl EffectRunner {
             let deadline = Deadline::after(DATA_COMPARISON_TIMEOUT);
             let done = target.act(&call, &Value::Null, &deadline).await;
             let equal = done.ok().and_then(|done| proof.data_consistency_result(&done.output));
-            Input::Proved(follow_up, equal)
+            Input::DataCompared(follow_up, equal)
         };
         let cancel = cell_cancel.looks.clone();
         self.spawn_cell_task(name, cancel, DATA_COMPARISON_TIMEOUT, work, move |_| {
-            Input::Proved(untold, None)
+            Input::DataCompared(untold, None)
         });
     }
 

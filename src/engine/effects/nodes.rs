@@ -66,12 +66,12 @@ impl EffectRunner {
                 Some(Box::new(NodeProbeResult { began, servers, nodes, hosts, pods }))
             };
             let look = || tokio::time::timeout(limit, look());
-            Input::NodesLooked(
+            Input::NodesProbed(
                 probe_limits.run_within_limits(last, &hurry, look).await.ok().flatten(),
             )
         };
         self.spawn_cell_task(name, cell_cancel.looks.clone(), Duration::MAX, work, |_| {
-            Input::NodesLooked(None)
+            Input::NodesProbed(None)
         });
     }
 

@@ -269,9 +269,9 @@ fn event_for_record(cluster: &ClusterName, record: &Record, at: Time, seq: u64) 
         Record::LossAcknowledged(said) => (Topic::Loss, vec![said.loss.to_string()], None),
         Record::FollowUpSet(follow_up) => (Topic::Cluster, vec![follow_up.run.to_string()], None),
         Record::FollowUpReported(report) => (Topic::Cluster, vec![report.run.to_string()], None),
-        Record::KeptChanged(kept) => (Topic::Cluster, vec![kept.run.to_string()], None),
+        Record::RetainedFilesChanged(kept) => (Topic::Cluster, vec![kept.run.to_string()], None),
         Record::Attested(_)
-        | Record::WordEnded(_)
+        | Record::AttestationEnded(_)
         | Record::Paused(_)
         | Record::Unpaused(_)
         | Record::DisruptionChanged(_)

@@ -279,7 +279,7 @@ impl RecordReporter {
                     failure.as_ref().map_or(String::new(), |f| format!(": {}", f.message));
                 let level = match outcome {
                     Outcome::Succeeded | Outcome::Cancelled => Level::INFO,
-                    Outcome::Parked => Level::WARN,
+                    Outcome::Abandoned => Level::WARN,
                     Outcome::Failed | Outcome::Undone => Level::ERROR,
                 };
                 log_at!(level, run.id = %id, cluster = %cluster, outcome = outcome.label(),
@@ -328,13 +328,13 @@ impl RecordReporter {
                         "{}", limit_reached_message("open incidents", "open no incident"));
                 }
             }
-            TelemetryEvent::Room { response, incidents, held } => {
+            TelemetryEvent::BelowLimit { response, incidents, held } => {
                 let what = if *incidents { "incidents" } else { "subjects" };
                 tracing::warn!(cluster = %cluster, response = %response, held,
                     "the response is below its limit of {what} again; refused alerts are accepted on their next \
                      repeat");
             }
-            TelemetryEvent::Foreign { member, found, ours, is_old } => {
+            TelemetryEvent::ForeignMember { member, found, ours, is_old } => {
                 let advice = with_repair_caution(
                     cell,
                     if *is_old { OLD_MEMBER_ADVICE } else { OTHER_CLUSTER_ADVICE },
@@ -349,13 +349,13 @@ impl RecordReporter {
                 let advice = with_repair_caution(cell, &warning.text);
                 tracing::warn!(cluster = %cluster, about = warning.kind.label(), "{advice}");
             }
-            TelemetryEvent::Mended(warning) => {
+            TelemetryEvent::WarningCleared(warning) => {
                 tracing::info!(cluster = %cluster, about = warning.kind.label(),
                     "warning cleared: {}", warning.text);
             }
             // The main loop has already logged the store failure, once for all clusters.
-            TelemetryEvent::LookFailed(why) if &**why == PROBE_NOT_STORED_REASON => {}
-            TelemetryEvent::LookFailed(why) => {
+            TelemetryEvent::ProbeFailed(why) if &**why == PROBE_NOT_STORED_REASON => {}
+            TelemetryEvent::ProbeFailed(why) => {
                 tracing::error!(cluster = %cluster, "probe failed: {why}");
             }
         }
@@ -388,7 +388,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
                 reason = said.reason, "{} is attested permanently lost until {}", attested.member,
                 text::time(said.until));
         }
-        Record::WordEnded(ended) => {
+        Record::AttestationEnded(ended) => {
             tracing::info!(cluster = %cluster, member = %ended.member,
                 "the attestation of {} ended: {}", ended.member, ended.why);
         }
@@ -400,7 +400,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
         Record::Unpaused(said) => {
             tracing::info!(cluster = %cluster, by = said.by, reason = said.reason, "no longer paused");
         }
-        Record::KeptChanged(RetainedFilesChanged { run, event }) => {
+        Record::RetainedFilesChanged(RetainedFilesChanged { run, event }) => {
             log_retained_data_event(cluster, *run, event);
         }
         Record::DisruptionChanged(event) => log_disruption_event(cluster, event),
@@ -481,8 +481,8 @@ fn log_boot_risk(cluster: &ClusterName, BootRiskChange { member, risk }: &BootRi
 
 fn log_retained_data_event(cluster: &ClusterName, run: RunId, event: &RetainedFilesEvent) {
     match event {
-        RetainedFilesEvent::Noted { .. } => {} // The end of the run is already logged.
-        RetainedFilesEvent::Ordered { by, reason } => {
+        RetainedFilesEvent::Retained { .. } => {} // The end of the run is already logged.
+        RetainedFilesEvent::RemovalRequested { by, reason } => {
             tracing::info!(%cluster, run.id = %run, by, reason, "removing the data that the run kept");
         }
         RetainedFilesEvent::Removed { member, bytes } => {
@@ -606,8 +606,9 @@ pub(crate) fn count_node_readings(
 /// for other causes are counted when the probe returns.
 fn count_discarded_readings(metrics: &Metrics, evidence: &EtcdEvidence) {
     fn count_if_discarded<T>(metrics: &Metrics, target: &'static str, reading: &Reading<T>) {
-        if let Some(cause @ (UnknownReadingCause::Unearned | UnknownReadingCause::Unmounted)) =
-            reading.cause()
+        if let Some(
+            cause @ (UnknownReadingCause::UntrustedSource | UnknownReadingCause::Unmounted),
+        ) = reading.cause()
         {
             metrics.evidence_unknown(target, cause.label());
         }

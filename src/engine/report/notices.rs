@@ -111,7 +111,7 @@ fn recovery_status(cell: &Cell) -> RecoveryStatus {
         Some((run, Some(_))) if run.point_of_no_return.is_some() && !is_down && grows => {
             Some("ScalingOut")
         }
-        Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Parked))) => Some("Failed"),
+        Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Abandoned))) => Some("Failed"),
         Some(_) | None if is_outage(cell) => Some("Detecting"),
         Some(_) | None => loss.map(|_| "Completed"),
     };

@@ -226,7 +226,7 @@ fn scrape_checks(cell: &Cell, to: &mut Scrape) {
     }
     for finding in cell.current_findings() {
         let kind = match finding.kind {
-            FollowUpKind::Proof => "proof",
+            FollowUpKind::DataComparison => "proof",
             FollowUpKind::OldMembers => "zombies",
             FollowUpKind::Marks => "marks",
             FollowUpKind::Leftovers | FollowUpKind::ReturnToService => continue,

@@ -229,13 +229,13 @@ impl Engine {
 
     pub(super) fn handle_event(&mut self, event: EngineEvent) {
         match event {
-            EngineEvent::Input(cluster, Input::Examined(mut found)) if !found.is_empty() => {
+            EngineEvent::Input(cluster, Input::PreflightDone(mut found)) if !found.is_empty() => {
                 let cell = self.slots.get(&cluster).map(|slot| slot.cell.clone());
                 let alerts = &self.state.alerts;
                 found.extend(
                     cell.map(|cell| alerts.check_alert_route(cell.inventory(), &cell.setup.rules)),
                 );
-                self.send_cell_input(&cluster, Input::Examined(found));
+                self.send_cell_input(&cluster, Input::PreflightDone(found));
             }
             EngineEvent::Input(cluster, input) => self.send_cell_input(&cluster, input),
             EngineEvent::Order(cluster, order, reply) => {
@@ -245,7 +245,7 @@ impl Engine {
                     return;
                 }
                 let ticket = self.pending_replies.register(&cluster, reply);
-                self.send_cell_input(&cluster, Input::Ordered(ticket, order));
+                self.send_cell_input(&cluster, Input::OperatorCommand(ticket, order));
             }
             EngineEvent::Halt => self.halt_runs(),
             EngineEvent::Compacted(cluster, done) => self.handle_snapshot_result(&cluster, done),
@@ -483,7 +483,7 @@ impl Engine {
                 Effect::Answer(ticket, result) => {
                     self.pending_replies.send_reply(ticket, result.map_err(Into::into));
                 }
-                Effect::Reconcile if !self.stopping => {
+                Effect::FetchAlerts if !self.stopping => {
                     self.performer.spawn_alert_reconcile(
                         &cell,
                         &target,
@@ -511,7 +511,7 @@ impl Engine {
     ) {
         let Err(error) = result else { return };
         for input in inputs {
-            if let Input::Ordered(ticket, _) = input {
+            if let Input::OperatorCommand(ticket, _) = input {
                 let store = CommandError::Store(error.to_string());
                 self.pending_replies.send_reply(*ticket, Err(store));
             }

@@ -101,8 +101,8 @@ impl CellSlot {
     /// Adds an input to the inbox. Consecutive batches of alerts are merged.
     pub(crate) fn push_input(&mut self, input: Input) {
         match &input {
-            Input::Looked(look) => self.last = classify_probe(look),
-            Input::LookFailed(_) => self.last = LastProbeOutcome::Silent,
+            Input::EtcdProbed(look) => self.last = classify_probe(look),
+            Input::EtcdProbeFailed(_) => self.last = LastProbeOutcome::Silent,
             _ => {}
         }
         if let Input::Alerts { alerts, forgotten, .. } = &input
@@ -127,10 +127,10 @@ impl CellSlot {
     pub(super) fn requeue_inputs(&mut self, inputs: Vec<Input>) {
         for input in inputs.into_iter().rev() {
             match input {
-                Input::Ordered(..) | Input::Wake => {}
+                Input::OperatorCommand(..) | Input::Wake => {}
                 // Discard probe results, which become stale while the store is failing.
-                Input::Looked(_) => {
-                    self.inbox.push_front(Input::LookFailed(PROBE_NOT_STORED_REASON.into()));
+                Input::EtcdProbed(_) => {
+                    self.inbox.push_front(Input::EtcdProbeFailed(PROBE_NOT_STORED_REASON.into()));
                 }
                 input => self.inbox.push_front(input),
             }

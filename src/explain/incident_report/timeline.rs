@@ -252,7 +252,7 @@ impl TimelineBuilder {
                 let given = &attested.attestation;
                 self.add_decision(at, &given.by, "attested", &object, &given.reason);
             }
-            Record::WordEnded(ended) => {
+            Record::AttestationEnded(ended) => {
                 let (member, why) = (&ended.member, sentence(&ended.why));
                 self.add(at, format!("{member} no longer counted as permanently lost: {why}"));
             }

@@ -403,7 +403,7 @@ impl<'c> Advisor<'c> {
             Reason::Forming
             | Reason::NotConfirmed
             | Reason::Unknown
-            | Reason::Blind
+            | Reason::Isolated
             | Reason::Inhibited
             | Reason::Conflict
             | Reason::Attempts

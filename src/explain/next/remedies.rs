@@ -55,7 +55,7 @@ impl Advisor<'_> {
                 Instruction::with("A repair lacks a prerequisite. Check it", Command::Doctor(name))
             }
             Reason::OwnStore => Instruction::say("Move quorate's store off this cluster's hosts."),
-            Reason::Blind
+            Reason::Isolated
             | Reason::Forming
             | Reason::NotConfirmed
             | Reason::Unknown

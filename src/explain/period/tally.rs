@@ -92,7 +92,7 @@ fn was_rejected(incident: &Incident) -> bool {
     let reason = incident.decision_reason();
     matches!(incident.closed, Some((IncidentOutcome::NotConfirmed, _)))
         && CountedOutcome::of(incident) == CountedOutcome::NotConfirmed
-        && !matches!(reason, Some(Reason::Unknown | Reason::Blind))
+        && !matches!(reason, Some(Reason::Unknown | Reason::Isolated))
 }
 
 /// Whether quorate's only response to the incident was to diagnose it, so that no repair was expected.

@@ -23,7 +23,7 @@ pub(crate) async fn doctor(
     Path(cluster): Path<String>,
 ) -> Result<Json<DoctorReport>, Refusal> {
     let cluster = ClusterName::from(cluster);
-    let examined = state.handle.command(OperatorCommand::Examine(cluster.clone()));
+    let examined = state.handle.command(OperatorCommand::Preflight(cluster.clone()));
     match tokio::time::timeout(FRESH_PROBE_TIMEOUT, examined).await {
         Ok(examined) => examined?,
         Err(_) => return Err(Refusal::Unavailable("the doctor checks timed out".into())),

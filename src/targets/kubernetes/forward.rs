@@ -136,7 +136,7 @@ impl ForwardedPodPort {
             let is_ours = http::find_source::<ForwardError>(&error).is_some();
             RequestFailure::new(
                 if is_ours {
-                    UnknownReadingCause::Blind
+                    UnknownReadingCause::LocalFault
                 } else {
                     http::transport_error_cause(&error, &detail)
                 },

@@ -47,7 +47,7 @@ pub(crate) async fn with_failure_diagnosis<T>(
             if let Some(detail) =
                 diagnose_local_fault(url, &silence, limit.min(DIAGNOSIS_STEP_TIMEOUT)).await
             {
-                return Err(RequestFailure::new(UnknownReadingCause::Blind, detail));
+                return Err(RequestFailure::new(UnknownReadingCause::LocalFault, detail));
             }
             let heard = tokio::time::timeout(
                 limit.min(DIAGNOSIS_STEP_TIMEOUT),

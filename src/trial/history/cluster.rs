@@ -241,8 +241,8 @@ impl ClusterReplay {
                         }
                         inputs.push(Input::Queried { incident, began, results });
                     }
-                    Effect::Look(_) => self.is_etcd_probe_requested = true,
-                    Effect::LookAtNodes(request) => self.node_probe = Some(request),
+                    Effect::ProbeEtcd(_) => self.is_etcd_probe_requested = true,
+                    Effect::ProbeNodes(request) => self.node_probe = Some(request),
                     _ => {} // Preflight checks and power probes stay unanswered.
                 }
             }

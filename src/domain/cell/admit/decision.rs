@@ -135,7 +135,7 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
     }
     if let Some(why) = facts.isolation {
         let text = format!("quorate may be network-isolated, so it starts no repair: {why}.");
-        return blocking_decision(DecisionAction::Skip, Reason::Blind, text);
+        return blocking_decision(DecisionAction::Skip, Reason::Isolated, text);
     }
     if let Some(pause) = &facts.paused {
         return blocking_decision(DecisionAction::Skip, Reason::Paused, text::sentence(pause));

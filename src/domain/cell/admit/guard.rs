@@ -23,7 +23,7 @@ pub enum Guard {
     /// etcd has a quorum and accepts writes, which every Kubernetes repair needs. `Err` gives its state.
     Etcd(Result<(), String>),
     /// The node is not excluded from repairs, for example by a cordon. `Err` says why it is.
-    LeftAlone(NodeCheck),
+    NotExcluded(NodeCheck),
     /// The number of unhealthy nodes is within `max_unhealthy_nodes`. `Err` gives the counts.
     Unhealthy(Result<(), String>),
     /// Another API server stays up without the node. `Err` says why none would.
@@ -46,7 +46,7 @@ pub enum Guard {
     },
     /// A risk that quorate cannot check, such as members that an operator attested as lost but that may still run. This
     /// guard always requests approval. The text describes the risk.
-    Unseen(String),
+    UncheckableRisk(String),
     /// The possible loss is within `loss_budget`. `Err` gives the loss and the budget.
     LossBudget(Result<(), String>),
     /// Every earlier loss is acknowledged. Holds the open loss, if any.
@@ -64,7 +64,7 @@ impl Guard {
     pub fn reason_and_condition(&self) -> (Reason, &'static str) {
         match self {
             Self::Etcd(_) => (Reason::Inhibited, "etcd has a quorum and accepts writes"),
-            Self::LeftAlone(_) => (Reason::Maintenance, "the node is not excluded from repairs"),
+            Self::NotExcluded(_) => (Reason::Maintenance, "the node is not excluded from repairs"),
             Self::Unhealthy(_) => {
                 (Reason::Budget, "the number of unhealthy nodes is within `max_unhealthy_nodes`")
             }
@@ -74,7 +74,9 @@ impl Guard {
             Self::Capability(_) => (Reason::Capability, "the required tools are available"),
             Self::Survivor { .. } => (Reason::NoSurvivor, "a voter may still have its data"),
             Self::Permanence { .. } => (Reason::Permanence, "lost members cannot come back"),
-            Self::Unseen(_) => (Reason::Permanence, "attested members are confirmed to be down"),
+            Self::UncheckableRisk(_) => {
+                (Reason::Permanence, "attested members are confirmed to be down")
+            }
             Self::LossBudget(_) => {
                 (Reason::LossBudget, "the possible data loss is within `loss_budget`")
             }
@@ -89,7 +91,8 @@ impl Guard {
 
     /// This guard's objection to a node's repair, with its explanation. Only a request that shows it can waive it.
     pub fn node_objection(&self) -> Option<&(NodeObjection, String)> {
-        let (Self::LeftAlone(check) | Self::ControlPlane(check) | Self::Voter(check)) = self else {
+        let (Self::NotExcluded(check) | Self::ControlPlane(check) | Self::Voter(check)) = self
+        else {
             return None;
         };
         check.as_ref().err()
@@ -99,11 +102,11 @@ impl Guard {
     pub fn blocking_decision(&self, now: Time) -> Option<Decision> {
         match self {
             Self::Etcd(check) => skip_if_failed(Reason::Inhibited, check),
-            Self::LeftAlone(Ok(()))
+            Self::NotExcluded(Ok(()))
             | Self::Unhealthy(Ok(()))
             | Self::ControlPlane(Ok(()))
             | Self::Voter(Ok(())) => None,
-            Self::LeftAlone(Err((_, why))) => {
+            Self::NotExcluded(Err((_, why))) => {
                 Some(Decision::blocked(DecisionAction::Skip, Reason::Maintenance, why.as_str()))
             }
             Self::Unhealthy(Err(why))
@@ -115,7 +118,7 @@ impl Guard {
             Self::Capability(check) => skip_if_failed(Reason::Capability, check),
             Self::Survivor { exists } => (!exists).then(no_survivor_decision),
             Self::Permanence { may_return } => permanence_decision(may_return),
-            Self::Unseen(text) => {
+            Self::UncheckableRisk(text) => {
                 Some(Decision::blocked(DecisionAction::Ask, Reason::Permanence, text.as_str()))
             }
             Self::LossBudget(check) => {

@@ -91,7 +91,7 @@ pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     } = facts.clone();
     let general = [
         (Facts { ever_healthy, ..neutral() }, Reason::Forming, "the cluster has been seen healthy"),
-        (Facts { isolation, ..neutral() }, Reason::Blind, "quorate is not network-isolated"),
+        (Facts { isolation, ..neutral() }, Reason::Isolated, "quorate is not network-isolated"),
         (Facts { paused, ..neutral() }, Reason::Paused, "the cluster is not paused"),
         (Facts { maintenance, ..neutral() }, Reason::Maintenance, "no maintenance window is open"),
         (Facts { grace, ..neutral() }, Reason::NotConfirmed, "the verdict justifies this repair"),

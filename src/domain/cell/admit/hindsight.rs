@@ -56,10 +56,10 @@ impl Basis {
     /// against them. They are not stored for reasons that no edit could change, such as a pause. Nor are they for
     /// `grace`, because the decision that follows the grace period is stored instead.
     pub fn is_stored_for(reason: Option<Reason>) -> bool {
-        use Reason::{Blind, Forming, Grace, Inhibited, Maintenance, Paused, Silenced};
+        use Reason::{Forming, Grace, Inhibited, Isolated, Maintenance, Paused, Silenced};
         !matches!(
             reason,
-            Some(Forming | Blind | Paused | Maintenance | Silenced | Inhibited | Grace)
+            Some(Forming | Isolated | Paused | Maintenance | Silenced | Inhibited | Grace)
         )
     }
 

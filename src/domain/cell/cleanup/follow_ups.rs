@@ -30,7 +30,7 @@ pub(in crate::cell) fn follow_up_record(
 ) -> Option<Record> {
     let cluster_id = run.built_cluster_id?;
     let (from, until) = match kind {
-        FollowUpKind::Proof => {
+        FollowUpKind::DataComparison => {
             let due = now.after(DATA_COMPARISON_DELAY);
             (due, due.after(DATA_COMPARISON_TIMEOUT))
         }
@@ -53,7 +53,7 @@ impl RunCleaner<'_> {
             .filter(|follow_up| follow_up.from <= self.draft.now);
         for follow_up in due.cloned().collect::<Vec<_>>() {
             match follow_up.kind {
-                FollowUpKind::Proof => self.start_data_comparison(follow_up),
+                FollowUpKind::DataComparison => self.start_data_comparison(follow_up),
                 FollowUpKind::Marks => self.start_mark_removal(follow_up),
                 FollowUpKind::ReturnToService => self.advance_return_to_service(follow_up),
                 FollowUpKind::OldMembers => {
@@ -88,7 +88,7 @@ impl RunCleaner<'_> {
             follow_up.run,
             self.draft.now,
         );
-        self.draft.effects.push(Effect::Prove(follow_up, call));
+        self.draft.effects.push(Effect::CompareData(follow_up, call));
     }
 
     /// Records the result of comparing the members' data, which is `None` if they could not be compared. A comparison

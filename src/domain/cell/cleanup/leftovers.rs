@@ -152,10 +152,10 @@ impl Cell {
             return ManualWorkItem { description, commands: Vec::new() };
         }
         let readings = self.last_observation().and_then(|probe| probe.evidence.members.get(member));
-        // Treat the data as missing even if the reading is `Unearned`, that is, from a host that never saw the member
+        // Treat the data as missing even if the reading is `UntrustedSource`, that is, from a host that never saw the member
         // serving and so may be looking in the wrong place. That is still a reason not to advise starting the member.
         let is_data_reported_missing = readings.is_some_and(|one| {
-            one.data.cause() == Some(UnknownReadingCause::Unearned)
+            one.data.cause() == Some(UnknownReadingCause::UntrustedSource)
                 && !one.data.is_other_members_data()
         });
         let data = state.and_then(|it| it.data);

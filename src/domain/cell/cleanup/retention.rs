@@ -174,7 +174,7 @@ impl Cell {
 
 impl RunCleaner<'_> {
     fn write_retention_event(&mut self, run: RunId, event: RetainedFilesEvent) {
-        self.draft.apply_record(Record::KeptChanged(RetainedFilesChanged { run, event }));
+        self.draft.apply_record(Record::RetainedFilesChanged(RetainedFilesChanged { run, event }));
     }
 
     /// Records the snapshots and old data that a finishing run leaves on the hosts, so that they can be removed later.
@@ -206,10 +206,10 @@ impl RunCleaner<'_> {
         };
         let class = match outcome {
             Outcome::Succeeded if has_moved_data => RetentionClass::Replaced,
-            Outcome::Succeeded => RetentionClass::Untold,
-            Outcome::Failed | Outcome::Undone | Outcome::Cancelled | Outcome::Parked => {
+            Outcome::Succeeded => RetentionClass::OperatorDecides,
+            Outcome::Failed | Outcome::Undone | Outcome::Cancelled | Outcome::Abandoned => {
                 if is_fully_rolled_back() {
-                    RetentionClass::Untold
+                    RetentionClass::OperatorDecides
                 } else {
                     RetentionClass::NotPutBack
                 }
@@ -217,7 +217,7 @@ impl RunCleaner<'_> {
         };
         self.write_retention_event(
             run.id,
-            RetainedFilesEvent::Noted { members: member_files, class },
+            RetainedFilesEvent::Retained { members: member_files, class },
         );
     }
 
@@ -250,7 +250,7 @@ impl RunCleaner<'_> {
         }
         self.write_retention_event(
             run,
-            RetainedFilesEvent::Ordered { by: attribution.by, reason: attribution.reason },
+            RetainedFilesEvent::RemovalRequested { by: attribution.by, reason: attribution.reason },
         );
         Ok(format!("Removing the files that {id} kept. Run `quorate runs {id}` to see the result."))
     }
@@ -272,7 +272,7 @@ impl RunCleaner<'_> {
             let keep = self.draft.cell.inventory().etcd.backups.keep;
             let reason = format!("retention is limited to {}", text::count(keep, "repair"));
             let by = "backups.keep".into();
-            self.write_retention_event(run, RetainedFilesEvent::Ordered { by, reason });
+            self.write_retention_event(run, RetainedFilesEvent::RemovalRequested { by, reason });
         }
         if let Some(why) = self.draft.cell.why_cleanup_is_blocked(run, self.draft.now) {
             self.write_retention_event(run, RetainedFilesEvent::Stopped { why });

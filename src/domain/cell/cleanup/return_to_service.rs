@@ -233,7 +233,7 @@ impl RunCleaner<'_> {
                     .any(|step_run| matches!(step_run.status, StepStatus::Doubted { .. }));
             let can_roll_back = run.point_of_no_return.is_none();
             let outcome =
-                if is_in_doubt || can_roll_back { Outcome::Parked } else { Outcome::Failed };
+                if is_in_doubt || can_roll_back { Outcome::Abandoned } else { Outcome::Failed };
             let event = RunEvent::UnwindStarted {
                 outcome,
                 failure,

@@ -318,7 +318,7 @@ impl CommandHandler<'_> {
             format!("The attestation for {member} of {} is revoked.", self.draft.cell.name());
         let why = format!("revoked by {}: {}", attribution.by, attribution.reason);
         self.draft.withdraw_requests_resting_on(&member);
-        self.draft.apply_record(Record::WordEnded(AttestationEnded { member, why }));
+        self.draft.apply_record(Record::AttestationEnded(AttestationEnded { member, why }));
         Ok(text)
     }
 
@@ -335,7 +335,8 @@ impl CommandHandler<'_> {
             if !self.draft.cell.state.attested.contains_key(&member) {
                 self.draft.apply_record(Record::Attested(AttestedRecord { member, attestation }));
             }
-            self.draft.apply_record(Record::WordEnded(AttestationEnded { member: old, why }));
+            self.draft
+                .apply_record(Record::AttestationEnded(AttestationEnded { member: old, why }));
         }
     }
 
@@ -372,7 +373,7 @@ impl CommandHandler<'_> {
         let ended: Vec<AttestationEnded> =
             self.draft.cell.state.attested.iter().filter_map(ended).collect();
         for attestation in ended {
-            self.draft.apply_record(Record::WordEnded(attestation));
+            self.draft.apply_record(Record::AttestationEnded(attestation));
         }
     }
 }

@@ -50,11 +50,11 @@ fn no_request_error(run: &Run) -> OperatorCommandError {
 impl CommandHandler<'_> {
     /// Executes or refuses a command. The reply is sent once the records are durable.
     pub(in crate::cell) fn handle_command(&mut self, ticket: Ticket, command: OperatorCommand) {
-        if matches!(command, OperatorCommand::Look(_)) {
+        if matches!(command, OperatorCommand::Probe(_)) {
             self.draft.observer().request_full_probe(ticket);
             return;
         }
-        if matches!(command, OperatorCommand::Examine(_)) {
+        if matches!(command, OperatorCommand::Preflight(_)) {
             self.draft.observer().request_preflight(ticket);
             return;
         }
@@ -119,7 +119,7 @@ impl CommandHandler<'_> {
             }
             OperatorCommand::Run(request) => self.start_manual_run(*request).map(started_reply),
             // `handle_command` handles these, and replies when the probe or check finishes.
-            OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new().into()),
+            OperatorCommand::Probe(_) | OperatorCommand::Preflight(_) => Ok(String::new().into()),
         }
     }
 
@@ -357,7 +357,7 @@ impl CommandHandler<'_> {
         message.extend(cause.map(|cause| format!(". Original failure: {}", cause.failure.message)));
         let failure = Failure::new(ErrorKind::Denied, message);
         let event = RunEvent::UnwindStarted {
-            outcome: Outcome::Parked,
+            outcome: Outcome::Abandoned,
             failure,
             undo,
             stop: None,

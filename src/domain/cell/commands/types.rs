@@ -104,9 +104,9 @@ pub enum OperatorCommand {
     /// Runs a playbook manually.
     Run(Box<ManualRunRequest>),
     /// Runs a full probe, and replies when it has finished.
-    Look(ClusterName),
+    Probe(ClusterName),
     /// Runs the preflight checks, and replies when they have finished.
-    Examine(ClusterName),
+    Preflight(ClusterName),
 }
 
 /// The options of an attestation.

@@ -293,7 +293,7 @@ impl RunExecutor<'_> {
         let Some(entry) = todos.iter().find_map(|todo| todo.entry().cloned()) else { return false };
         let place = CallSite::Entry(entry.clone());
         if matches!(self.work.calls.remove(&place), Some(InFlightCall::Acting)) {
-            self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+            self.draft.effects.push(Effect::InterruptCall(CallKey { run: run.id, place }));
         }
         let message = format!("The rollback was cut short. {why}");
         let failure = Failure::new(ErrorKind::Timeout, message);

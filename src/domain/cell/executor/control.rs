@@ -35,13 +35,13 @@ const CONDITION_FALSE_MESSAGE: &str = "the condition is false";
 /// The state of a condition that is polled.
 enum ConditionPollResult {
     /// No result yet.
-    Later,
+    Pending,
     /// The condition has held for long enough.
     True,
     /// The condition was just evaluated as false.
     False,
     /// The condition did not become true in time, for this reason.
-    Late(String),
+    TimedOut(String),
     /// The condition cannot use a step's reply, for this reason. Waiting would not help.
     Failed(String),
 }
@@ -164,12 +164,12 @@ impl RunExecutor<'_> {
     ) -> MadeProgress {
         let wait = WaitKey::At(CallSite::Step(at.path.clone()));
         match self.poll_condition(run, Some(at), &wait, until, [r#for, timeout, poll], &[]) {
-            ConditionPollResult::Later | ConditionPollResult::False => false,
+            ConditionPollResult::Pending | ConditionPollResult::False => false,
             ConditionPollResult::True => {
                 self.record_unchanged_success(run, at, &Value::map([] as [(&str, Value); 0]));
                 true
             }
-            ConditionPollResult::Late(why_unmet) => {
+            ConditionPollResult::TimedOut(why_unmet) => {
                 let reason = self.timeout_reason(run, Some(at), (until, message));
                 self.fail_unstarted(run, at, timeout_failure(timeout, &reason, &why_unmet));
                 true
@@ -191,7 +191,7 @@ impl RunExecutor<'_> {
         let wait = WaitKey::At(CallSite::Step(at.path.clone()));
         let limits = [Duration::ZERO, at.step.timeout, POLL_INTERVAL];
         match self.poll_condition(run, Some(at), &wait, that, limits, &[]) {
-            ConditionPollResult::Later => false,
+            ConditionPollResult::Pending => false,
             ConditionPollResult::True => {
                 self.record_unchanged_success(run, at, &Value::map([] as [(&str, Value); 0]));
                 true
@@ -203,7 +203,7 @@ impl RunExecutor<'_> {
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, text));
                 true
             }
-            ConditionPollResult::Late(text) => {
+            ConditionPollResult::TimedOut(text) => {
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
                 true
             }
@@ -248,9 +248,9 @@ impl RunExecutor<'_> {
         }
         let limits = [Duration::ZERO, VERIFY_TIMEOUT, POLL_INTERVAL];
         match self.poll_condition(run, None, &WaitKey::Verify, verify, limits, &[]) {
-            ConditionPollResult::Later | ConditionPollResult::False => return false,
+            ConditionPollResult::Pending | ConditionPollResult::False => return false,
             ConditionPollResult::True => self.record_run_event(run.id, RunEvent::Verified),
-            ConditionPollResult::Late(why_unmet) => {
+            ConditionPollResult::TimedOut(why_unmet) => {
                 let reason =
                     self.timeout_reason(run, None, (verify, run.plan.verify_message.as_ref()));
                 let mut failure = timeout_failure(VERIFY_TIMEOUT, &reason, &why_unmet);
@@ -291,7 +291,7 @@ impl RunExecutor<'_> {
         let result = if is_polling_futile {
             match self.evaluate_condition(run, Some(at), when, self.freshness_cutoff(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),
-                Err(error) => ConditionPollResult::Late(self.explain_eval_error(&error)),
+                Err(error) => ConditionPollResult::TimedOut(self.explain_eval_error(&error)),
             }
         } else {
             self.poll_condition(
@@ -304,10 +304,10 @@ impl RunExecutor<'_> {
             )
         };
         match result {
-            ConditionPollResult::Later => None,
+            ConditionPollResult::Pending => None,
             ConditionPollResult::True => Some(Ok(true)),
             ConditionPollResult::False => Some(Ok(false)),
-            ConditionPollResult::Late(why_unmet) | ConditionPollResult::Failed(why_unmet) => {
+            ConditionPollResult::TimedOut(why_unmet) | ConditionPollResult::Failed(why_unmet) => {
                 let why = format!("cannot tell whether the step is needed: {why_unmet}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
@@ -379,11 +379,11 @@ impl RunExecutor<'_> {
         self.draft.wake_at(waiting.next);
         self.work.waits.insert(wait.clone(), waiting.clone());
         match self.time_out_if_overdue(wait, &waiting, deadline) {
-            ConditionPollResult::Later if is_false => ConditionPollResult::False,
-            result @ (ConditionPollResult::Later
+            ConditionPollResult::Pending if is_false => ConditionPollResult::False,
+            result @ (ConditionPollResult::Pending
             | ConditionPollResult::True
             | ConditionPollResult::False
-            | ConditionPollResult::Late(_)
+            | ConditionPollResult::TimedOut(_)
             | ConditionPollResult::Failed(_)) => result,
         }
     }
@@ -395,10 +395,10 @@ impl RunExecutor<'_> {
         deadline: Time,
     ) -> ConditionPollResult {
         if self.draft.now < deadline {
-            return ConditionPollResult::Later;
+            return ConditionPollResult::Pending;
         }
         self.work.waits.remove(wait);
-        ConditionPollResult::Late(waiting.why_unmet.clone())
+        ConditionPollResult::TimedOut(waiting.why_unmet.clone())
     }
 }
 

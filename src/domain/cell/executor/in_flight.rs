@@ -93,7 +93,7 @@ pub(super) struct RunObservation {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProbePurpose {
     /// To request or accept an approval.
-    Consent(Path),
+    Approval(Path),
     /// To record the readings of the member that it takes down.
     Readings(Path),
 }

@@ -109,7 +109,7 @@ impl RunExecutor<'_> {
             .iter()
             .find(|(_, attestation)| attestation.id == Some(id))
         {
-            self.draft.apply_record(Record::WordEnded(AttestationEnded {
+            self.draft.apply_record(Record::AttestationEnded(AttestationEnded {
                 member: member.clone(),
                 why: why.to_owned(),
             }));

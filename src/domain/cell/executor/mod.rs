@@ -314,7 +314,8 @@ impl<'d> RunExecutor<'d> {
 
     fn finish_run(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {
         if is_destructive(run) && outcome == Outcome::Succeeded {
-            let follow_up = follow_ups::follow_up_record(run, FollowUpKind::Proof, self.draft.now);
+            let follow_up =
+                follow_ups::follow_up_record(run, FollowUpKind::DataComparison, self.draft.now);
             if let Some(follow_up) = follow_up {
                 self.draft.apply_record(follow_up);
             }
@@ -362,7 +363,7 @@ impl<'d> RunExecutor<'d> {
                 self.forget_readings();
                 self.record_action_result(run, &place, result);
             }
-            (InFlightCall::Acting, ActionPhaseOutcome::Unbegun(why)) => {
+            (InFlightCall::Acting, ActionPhaseOutcome::NotStarted(why)) => {
                 self.resume_after_interruption();
                 *self.work.missed_start_deadlines.entry(place.clone()).or_default() += 1;
                 self.record_call_not_started(run, place, why);

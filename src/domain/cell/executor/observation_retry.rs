@@ -40,7 +40,7 @@ impl RunExecutor<'_> {
         not_before: Time,
         approved_digest: Option<&str>,
     ) -> Option<MaybeObservation> {
-        let purpose = ProbePurpose::Consent(at.path.clone());
+        let purpose = ProbePurpose::Approval(at.path.clone());
         let probe = self.probe_until(run, &purpose, not_before, |executor, probe| {
             let has_majority_or_passes_guards = || {
                 probe.judgement.is_majority_alive()

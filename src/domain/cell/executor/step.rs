@@ -387,7 +387,7 @@ impl RunExecutor<'_> {
                 && run.unwind.is_some()
                 && is_interruptible_by_rollback(at)
             {
-                self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+                self.draft.effects.push(Effect::InterruptCall(CallKey { run: run.id, place }));
             }
             return false;
         }

@@ -83,7 +83,7 @@ impl RunExecutor<'_> {
         let in_flight = &mut self.draft.cell.in_flight.probe;
         if in_flight.is_none() {
             *in_flight = Some(pace);
-            self.draft.effects.push(Effect::RunLook(pace));
+            self.draft.effects.push(Effect::ProbeForRuns(pace));
         }
         self.work.awaits_probe |= *in_flight == Some(pace);
         None

@@ -25,7 +25,7 @@ use crate::{
             isolation,
             observation::Observation,
         },
-        recovery::cutoff_detection::ProbeWithoutQuorum,
+        recovery::cutoff_detection::ProbeWithoutTrustedRead,
     },
     run::state::Run,
 };
@@ -130,7 +130,7 @@ impl Observer<'_> {
         {
             probes.is_fetching_alerts = true;
             probes.alert_fetch_due = now.after(ALERT_FETCH_INTERVAL);
-            self.draft.effects.push(Effect::Reconcile);
+            self.draft.effects.push(Effect::FetchAlerts);
         }
         if self.draft.cell.probes.probe_due <= now
             && self.draft.cell.probes.probe_requested_at.is_none()
@@ -164,7 +164,7 @@ impl Observer<'_> {
             (has_open_incident || has_waiters) && self.draft.cell.setup.cluster.has_etcd();
         probes.probe_requested_at = Some(now);
         let hashes = self.request_due_hashes();
-        self.draft.effects.push(Effect::Look(EtcdProbeRequest {
+        self.draft.effects.push(Effect::ProbeEtcd(EtcdProbeRequest {
             is_shallow,
             outage,
             check_tools,
@@ -243,7 +243,7 @@ impl Observer<'_> {
 
     /// Handles a probe that returned no result, and schedules the next one.
     pub(in crate::cell) fn handle_probe_failure(&mut self, why: &str) {
-        self.draft.telemetry.push(TelemetryEvent::LookFailed(why.into()));
+        self.draft.telemetry.push(TelemetryEvent::ProbeFailed(why.into()));
         let began = self.draft.cell.probes.probe_requested_at.take().unwrap_or(self.draft.now);
         self.draft.cell.probes.last_error = Some(why.to_owned());
         self.draft.cell.probes.last_hash_request = None;
@@ -332,7 +332,7 @@ impl Observer<'_> {
              `watch.concurrent`.";
         (began.since(requested_at.max(opened))
             > self.smallest_max_gap(/* for_node_probes */ false)? / 2)
-            .then(|| Warning { kind: WarningKind::Unread, text: text.into() })
+            .then(|| Warning { kind: WarningKind::Unreadable, text: text.into() })
     }
 
     /// Replaces the warnings after a full probe, and reports those that are new or have cleared.
@@ -360,7 +360,7 @@ impl Observer<'_> {
         let new = probes.warnings.iter().filter(|one| !before.contains(one));
         let cleared = before.iter().filter(|one| !probes.warnings.contains(one));
         self.draft.telemetry.extend(new.cloned().map(TelemetryEvent::Warned));
-        self.draft.telemetry.extend(cleared.cloned().map(TelemetryEvent::Mended));
+        self.draft.telemetry.extend(cleared.cloned().map(TelemetryEvent::WarningCleared));
     }
 
     /// Schedules the next full probe, unless one was requested in the meantime.
@@ -465,7 +465,7 @@ impl Observer<'_> {
             }
         } else {
             let Some(stored) = previous.as_deref() else { return };
-            let observation = ProbeWithoutQuorum {
+            let observation = ProbeWithoutTrustedRead {
                 evidence: &probe.evidence,
                 judgement: &probe.judgement,
                 quiesced: &self.draft.cell.quiesced_members(),
@@ -475,7 +475,7 @@ impl Observer<'_> {
             let inventory = &self.draft.cell.inventory().etcd.members;
             stored
                 .clone()
-                .update_without_quorum(observation)
+                .update_without_trusted_read(observation)
                 .with_added_voters(&probe.evidence, &probe.judgement, inventory)
                 .with_promoted_learners(&probe.evidence, &promoted)
         };
@@ -594,7 +594,7 @@ impl Observer<'_> {
                 || before.get(member) != Some(found)
             {
                 let (member, found) = (member.clone(), *found);
-                self.draft.telemetry.push(TelemetryEvent::Foreign {
+                self.draft.telemetry.push(TelemetryEvent::ForeignMember {
                     member,
                     found,
                     ours: own_id,

@@ -50,9 +50,10 @@ impl Cell {
                 // `was_ready`, which a restart of quorate loses, so that it is not treated as a new node again.
                 state.was_ready = true;
                 // The verdict was reached without that knowledge. An exclusion would cancel the node's open repair.
-                if matches!(state.why, NodeVerdictReason::Young) {
+                if matches!(state.why, NodeVerdictReason::RecentlyCreated) {
                     state.verdict = NodeVerdict::Unknown;
-                    state.why = NodeVerdictReason::Unread("the node is being probed again".into());
+                    state.why =
+                        NodeVerdictReason::Unreadable("the node is being probed again".into());
                 }
                 if state.verdict.label() == unhealthy.current.verdict {
                     state.since = state.since.min(since);

@@ -171,7 +171,7 @@ impl Observer<'_> {
             list_leases: has_open_incident_or_run || has_api_just_recovered,
             was_last_probe_slow,
         };
-        self.draft.effects.push(Effect::LookAtNodes(request));
+        self.draft.effects.push(Effect::ProbeNodes(request));
     }
 
     /// Schedules a step for the next node probe.

@@ -114,8 +114,9 @@ impl Cell {
         let failed_finding =
             |capability, text: &str| Finding::new(capability, self.name(), Err(text.to_owned()));
         let warnings = self.probes.warnings.iter();
-        let findings =
-            warnings.filter(|one| matches!(one.kind, WarningKind::Members | WarningKind::Vantage));
+        let findings = warnings.filter(|one| {
+            matches!(one.kind, WarningKind::Members | WarningKind::MisconfiguredSource)
+        });
         let findings = findings.map(move |one| failed_finding(Capability::Inventory, &one.text));
         let disks = self.probes.warnings.iter().filter(|one| one.kind == WarningKind::DiskSpace);
         let findings =
@@ -176,7 +177,7 @@ impl Observer<'_> {
             preflight.requested_at = Some(now);
             (preflight.ran_during_incident, preflight.following) =
                 (!may_run_unrequested, following);
-            self.draft.effects.push(Effect::Examine(voters_to_clean));
+            self.draft.effects.push(Effect::Preflight(voters_to_clean));
         }
     }
 

@@ -47,10 +47,10 @@ impl Cell {
                 // The missing member and the parked run are problems of their own.
                 WarningKind::Removed | WarningKind::Blocked => {}
                 topic @ (WarningKind::Diverged
-                | WarningKind::Unread
+                | WarningKind::Unreadable
                 | WarningKind::Refused
                 | WarningKind::Members
-                | WarningKind::Vantage
+                | WarningKind::MisconfiguredSource
                 | WarningKind::ForceNewCluster
                 | WarningKind::Certificate
                 | WarningKind::Claimed) => {
@@ -198,8 +198,8 @@ fn classify_unproven(probe: &Observation) -> ProblemKind {
         return ProblemKind::NoLeader;
     }
     let is_rejected = voters().any(|readings| {
-        use UnknownReadingCause::{Auth, Blind, Tls};
-        matches!(readings.client.cause(), Some(Tls | Auth | Blind))
+        use UnknownReadingCause::{Auth, LocalFault, Tls};
+        matches!(readings.client.cause(), Some(Tls | Auth | LocalFault))
     });
     if is_rejected { ProblemKind::EtcdUnknown } else { ProblemKind::NoMemberAnswers }
 }

@@ -89,7 +89,7 @@ impl Cell {
     /// What the checks after runs have found. A later rebuild has replaced the data that an earlier comparison read.
     pub fn current_findings(&self) -> impl Iterator<Item = &FollowUpReport> {
         self.state.findings.values().filter(|finding| {
-            finding.kind != FollowUpKind::Proof
+            finding.kind != FollowUpKind::DataComparison
                 || !self.state.rebuild_losses().any(|loss| loss.run > finding.run)
         })
     }

@@ -78,7 +78,7 @@ impl IncidentHandler<'_> {
         for response in full {
             let held = self.draft.cell.signals.labelled_subject_count(&response);
             if self.draft.cell.subjects_limit.clear_if_below_limit(&response, held, SUBJECTS_MAX) {
-                self.draft.telemetry.push(TelemetryEvent::Room {
+                self.draft.telemetry.push(TelemetryEvent::BelowLimit {
                     response,
                     incidents: false,
                     held,
@@ -194,7 +194,7 @@ impl IncidentHandler<'_> {
             && self.draft.cell.incidents_limit.clear_if_below_limit(response, open, INCIDENTS_MAX)
         {
             let response = response.clone();
-            self.draft.telemetry.push(TelemetryEvent::Room {
+            self.draft.telemetry.push(TelemetryEvent::BelowLimit {
                 response,
                 incidents: true,
                 held: open,

@@ -91,7 +91,7 @@ impl IncidentHandler<'_> {
         for (run, message) in parked.collect::<Vec<_>>() {
             let failure = Failure::new(ErrorKind::Other, message);
             let event = RunEvent::UnwindStarted {
-                outcome: Outcome::Parked,
+                outcome: Outcome::Abandoned,
                 failure,
                 undo: true,
                 stop: None,

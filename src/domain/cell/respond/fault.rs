@@ -367,7 +367,9 @@ impl FaultDomain for ApiServerFaultDomain {
         let is_up = |current| {
             matches!(
                 current,
-                ApiServerStatus::Ready | ApiServerStatus::Unreached | ApiServerStatus::Refuses
+                ApiServerStatus::Ready
+                    | ApiServerStatus::ReadyOnlyLocally
+                    | ApiServerStatus::RejectsCredentials
             )
         };
         let down = servers.servers.iter().filter(|one| !is_up(one.status));

@@ -162,7 +162,7 @@ impl IncidentHandler<'_> {
         let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
         let undo = run.point_of_no_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted {
-            outcome: Outcome::Parked,
+            outcome: Outcome::Abandoned,
             failure,
             undo,
             stop: None,
@@ -238,7 +238,7 @@ impl IncidentHandler<'_> {
         }
         let (id, undo) = (run.id, run.point_of_no_return.is_none());
         let outcome = match (run.unwind.is_none() && may_roll_back_automatically(run), undo) {
-            (false, _) => Outcome::Parked, // Abandoned.
+            (false, _) => Outcome::Abandoned, // Abandoned.
             (true, true) => Outcome::Cancelled,
             (true, false) => Outcome::Failed,
         };

@@ -122,7 +122,7 @@ impl IncidentHandler<'_> {
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
         let undo = run.point_of_no_return.is_none() && !parking::is_parked_on_final_cleanup(run);
         let event = RunEvent::UnwindStarted {
-            outcome: Outcome::Parked,
+            outcome: Outcome::Abandoned,
             failure,
             undo,
             stop: None,

@@ -84,7 +84,7 @@ impl<'c> RunSubject<'c> {
     ///
     /// An approval always waives the limit on unhealthy nodes. It waives another guard's objection only if the request
     /// showed that objection, and never waives the etcd health guard. After the run's first change, the guard that
-    /// protects excluded nodes (`LeftAlone`) is dropped, because the run may have cordoned the node itself.
+    /// protects excluded nodes (`NotExcluded`) is dropped, because the run may have cordoned the node itself.
     pub(in crate::cell) fn guards_during_run(
         &self,
         cell: &Cell,
@@ -99,7 +99,7 @@ impl<'c> RunSubject<'c> {
         };
         let mut guards = self.component_guards(cell, /* approver_decides */ false);
         guards.retain(|guard| {
-            if has_made_change && matches!(guard, Guard::LeftAlone(_)) {
+            if has_made_change && matches!(guard, Guard::NotExcluded(_)) {
                 return false;
             }
             let has_unshown_objection =

@@ -145,7 +145,7 @@ pub(in crate::cell) fn add_power_variables(
 pub(in crate::cell) fn no_value_reason(error: &EvalError) -> String {
     match error {
         EvalError::Unknown { path, .. } => format!("{path} is not known"),
-        EvalError::Error { .. } | EvalError::Reply { .. } | EvalError::Spent => {
+        EvalError::Error { .. } | EvalError::Reply { .. } | EvalError::CostLimitExceeded => {
             missing_reading_or_error(error)
         }
     }
@@ -156,6 +156,6 @@ pub(in crate::cell) fn missing_reading_or_error(error: &EvalError) -> String {
     match error {
         EvalError::Unknown { path, .. } => path.clone(),
         EvalError::Error { message, .. } | EvalError::Reply { message, .. } => message.clone(),
-        EvalError::Spent => "the expression is too expensive".into(),
+        EvalError::CostLimitExceeded => "the expression is too expensive".into(),
     }
 }

@@ -235,7 +235,7 @@ impl<'a> Diagnoser<'a> {
                 }
                 PeerConnectResult::Open { .. }
                 | PeerConnectResult::Closed(_)
-                | PeerConnectResult::Untold(_) => {}
+                | PeerConnectResult::Unchecked(_) => {}
             }
         }
         rejections
@@ -252,22 +252,22 @@ impl<'a> Diagnoser<'a> {
             self.reports.get(owner).and_then(|reports| reports.report.certificate.as_ref());
         let Some(validity) = validity else { return rejection.clone() };
         match rejection {
-            CertificateRejection::Expired(None) | CertificateRejection::Unsaid
+            CertificateRejection::Expired(None) | CertificateRejection::Unspecified
                 if self.now < validity.from =>
             {
-                CertificateRejection::NotYet(Some(validity.from))
+                CertificateRejection::NotYetValid(Some(validity.from))
             }
-            CertificateRejection::Unsaid if validity.until <= self.now => {
+            CertificateRejection::Unspecified if validity.until <= self.now => {
                 CertificateRejection::Expired(Some(validity.until))
             }
             CertificateRejection::Expired(None) => {
                 CertificateRejection::Expired(Some(validity.until))
             }
             CertificateRejection::Expired(_)
-            | CertificateRejection::NotYet(_)
+            | CertificateRejection::NotYetValid(_)
             | CertificateRejection::Issuer
             | CertificateRejection::Address
-            | CertificateRejection::Unsaid => rejection.clone(),
+            | CertificateRejection::Unspecified => rejection.clone(),
         }
     }
 
@@ -282,7 +282,7 @@ impl<'a> Diagnoser<'a> {
                 CertificateRejection::Expired(Some(until)) if until > self.now => {
                     rejected_by_skewed_member.entry(rejecter).or_default().insert(owner);
                 }
-                CertificateRejection::NotYet(Some(from)) if from <= self.now => {
+                CertificateRejection::NotYetValid(Some(from)) if from <= self.now => {
                     rejected_by_skewed_member.entry(rejecter).or_default().insert(owner);
                 }
                 CertificateRejection::Expired(until) => {
@@ -291,7 +291,7 @@ impl<'a> Diagnoser<'a> {
                         .or_default()
                         .insert(owner);
                 }
-                CertificateRejection::NotYet(from) => {
+                CertificateRejection::NotYetValid(from) => {
                     invalid_dates
                         .entry(words::describe_invalid_dates(
                             "is not valid yet",
@@ -303,7 +303,7 @@ impl<'a> Diagnoser<'a> {
                 }
                 CertificateRejection::Issuer => drop(untrusted_issuers.insert((rejecter, owner))),
                 CertificateRejection::Address => drop(address_mismatches.insert((rejecter, owner))),
-                CertificateRejection::Unsaid => drop(unexplained.insert((rejecter, owner))),
+                CertificateRejection::Unspecified => drop(unexplained.insert((rejecter, owner))),
             }
         }
         let invalid_dates = invalid_dates.into_iter().map(|(problem, owners)| DiagnosedFault {
@@ -421,7 +421,7 @@ impl<'a> Diagnoser<'a> {
         let authorities = [from, to].map(|name| self.reports.get(name)?.report.peer_ca.as_ref());
         let has_expired_ca = authorities.into_iter().flatten().any(|ca| ca.until <= self.now);
         Some(
-            matches!(connection, PeerConnectResult::Open { .. } | PeerConnectResult::Untold(_))
+            matches!(connection, PeerConnectResult::Open { .. } | PeerConnectResult::Unchecked(_))
                 && !has_expired_ca,
         )
     }
@@ -462,7 +462,7 @@ impl<'a> Diagnoser<'a> {
     fn unchecked_certificate_notes(&self) -> BTreeSet<String> {
         let untested =
             self.peer_connections().filter_map(|((from, to), connection)| match connection {
-                PeerConnectResult::Untold(why) => Some(format!(
+                PeerConnectResult::Unchecked(why) => Some(format!(
                     "Could not check whether {from} and {to} accept each other's certificates: {}",
                     text::sentence(why)
                 )),

@@ -36,7 +36,9 @@ pub enum Capability {
     /// The cluster answers a linearizable read.
     Read,
     /// quorate's etcd user has the permissions that a repair needs.
-    Rights,
+    #[serde(rename = "rights")]
+    #[strum(serialize = "rights")]
+    Permissions,
     /// No certificate expires soon.
     Certificates,
     /// The API lets quorate read nodes and their leases.

@@ -29,14 +29,16 @@ pub enum WarningKind {
     /// A voter follows the leader, but its data differs from the others'.
     Diverged,
     /// quorate cannot read the cluster's state, or the reads time out, so it cannot repair the cluster.
-    Unread,
+    #[strum(serialize = "unread")]
+    Unreadable,
     /// A member rejects quorate's requests.
     Refused,
     /// The inventory and the member list differ, or a voter has never started.
     Members,
     /// A source of readings, such as a host or Prometheus, reports a serving member as down, so that source is
     /// misconfigured.
-    Vantage,
+    #[strum(serialize = "vantage")]
+    MisconfiguredSource,
     /// A member runs with `--force-new-cluster`.
     ForceNewCluster,
     /// A certificate has expired or expires soon.
@@ -96,8 +98,9 @@ fn unreadable_voters_warnings(probe: &Observation) -> impl Iterator<Item = Warni
     let is_split = !probe.evidence.split_reads.is_empty();
     let needs_operator = is_split || (probe.evidence.was_read_rejected && !is_forming);
     let read_error = probe.evidence.read_error.clone().filter(|_| needs_operator);
-    let kind = if is_split { WarningKind::Split } else { WarningKind::Unread };
-    let forming_warning = forming_warning.map(|text| Warning { kind: WarningKind::Unread, text });
+    let kind = if is_split { WarningKind::Split } else { WarningKind::Unreadable };
+    let forming_warning =
+        forming_warning.map(|text| Warning { kind: WarningKind::Unreadable, text });
     forming_warning.into_iter().chain(read_error.map(|text| Warning { kind, text }))
 }
 
@@ -345,7 +348,7 @@ fn untrusted_source_warnings(last_known: Option<&LastKnownState>) -> impl Iterat
         let text = format!(
             "{member} is serving, but {report}. quorate ignores this source until that is fixed. {advice}."
         );
-        Warning { kind: WarningKind::Vantage, text }
+        Warning { kind: WarningKind::MisconfiguredSource, text }
     })
 }
 

@@ -54,7 +54,8 @@ pub enum PeerConnectResult {
     /// The peer rejects this member's certificate.
     Refused(CertificateRejection),
     /// The test could not be completed, for this reason. This does not indicate a faulty connection.
-    Untold(String),
+    #[serde(rename = "untold")]
+    Unchecked(String),
 }
 
 /// Why a peer connection failed.
@@ -71,9 +72,10 @@ pub enum PeerConnectFailure {
     Unrouted,
     /// The connection is accepted, but there is no response.
     #[serde(rename = "mute")]
-    Silent,
+    Unresponsive,
     /// The listener does not use the protocol of the peer URL.
-    Foreign,
+    #[serde(rename = "foreign")]
+    WrongProtocol,
 }
 
 /// Why a certificate was rejected.
@@ -84,11 +86,13 @@ pub enum CertificateRejection {
     /// time, the certificate may instead be not yet valid.
     Expired(Option<Time>),
     /// The certificate is not valid yet by the clock of the side that checked it. Holds its start time, if known.
-    NotYet(Option<Time>),
+    #[serde(rename = "not_yet")]
+    NotYetValid(Option<Time>),
     /// Its issuer is not trusted.
     Issuer,
     /// It does not cover the member's address or the connection's source address.
     Address,
     /// No reason was given.
-    Unsaid,
+    #[serde(rename = "unsaid")]
+    Unspecified,
 }

@@ -243,7 +243,7 @@ impl LastKnownState {
         let id = |read: &QuorumRead, name| read.members.get(name).map(|listed| listed.id);
         let mut volumes = self.former_volumes.clone();
         for (name, trust) in &self.source_trust {
-            if let Some(SourceTrust::Earned { reading, .. }) = &trust.data
+            if let Some(SourceTrust::Trusted { reading, .. }) = &trust.data
                 && id(&self.quorum_read, name) != id(later, name)
             {
                 volumes.insert(name.clone(), reading.clone());

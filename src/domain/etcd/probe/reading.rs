@@ -30,14 +30,18 @@ pub enum UnknownReadingCause {
     /// Two answers contradict each other.
     Conflicting,
     /// quorate itself could not send the probe.
-    Blind,
+    #[serde(rename = "blind")]
+    #[strum(serialize = "blind")]
+    LocalFault,
     /// The target does not support the request.
     Unsupported,
     /// The volume that held the member's data is not mounted.
     Unmounted,
     /// The answer is not trusted: it is a negative report from a source that did not see the member while it served, or
     /// it describes another member.
-    Unearned,
+    #[serde(rename = "unearned")]
+    #[strum(serialize = "unearned")]
+    UntrustedSource,
     /// The inventory does not configure this source.
     NotConfigured,
 }
@@ -109,7 +113,7 @@ pub struct Reading<T> {
     /// How long the probe took, in milliseconds.
     pub took_ms: u32,
     /// Whether the answer was discarded because it describes another member's data. The reading is then unknown, with
-    /// the cause `UnknownReadingCause::Unearned`.
+    /// the cause `UnknownReadingCause::UntrustedSource`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_foreign_data: bool,
 }
@@ -175,14 +179,14 @@ impl<T> Reading<T> {
                 | UnknownReadingCause::Auth
                 | UnknownReadingCause::Unsupported
                 | UnknownReadingCause::Conflicting
-                | UnknownReadingCause::Unearned,
+                | UnknownReadingCause::UntrustedSource,
             ) => true,
             Some(
                 UnknownReadingCause::Timeout
                 | UnknownReadingCause::Refused
                 | UnknownReadingCause::Stale
                 | UnknownReadingCause::Vanished
-                | UnknownReadingCause::Blind
+                | UnknownReadingCause::LocalFault
                 | UnknownReadingCause::Unmounted
                 | UnknownReadingCause::NotConfigured,
             ) => false,
@@ -194,7 +198,7 @@ impl<T> Reading<T> {
         match &self.answer {
             ReadingValue::Unknown {
                 cause:
-                    UnknownReadingCause::Unearned
+                    UnknownReadingCause::UntrustedSource
                     | UnknownReadingCause::Unmounted
                     | UnknownReadingCause::Conflicting,
                 detail,

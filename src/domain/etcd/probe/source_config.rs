@@ -125,9 +125,9 @@ mod tests {
         row.config_hashes = Arc::new(probe_config_hashes(&monitored_cluster()));
         let since = row.at;
         let trust = MemberSourceTrust {
-            process: Some(SourceTrust::Earned { reading: 1, since }),
-            data: Some(SourceTrust::Earned { reading: Vec::new(), since }),
-            up: Some(SourceTrust::Earned { reading: (), since }),
+            process: Some(SourceTrust::Trusted { reading: 1, since }),
+            data: Some(SourceTrust::Trusted { reading: Vec::new(), since }),
+            up: Some(SourceTrust::Trusted { reading: (), since }),
             ..MemberSourceTrust::default()
         };
         row.source_trust.insert("m1".into(), trust);

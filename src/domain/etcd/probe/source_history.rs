@@ -28,9 +28,11 @@ pub struct QuarantinedWal {
 #[serde(rename_all = "snake_case")]
 pub enum FileSystemId {
     /// A persistent ID stored in the file system. It survives a reboot or a move to another device.
-    Lasting(String),
+    #[serde(rename = "lasting")]
+    Persistent(String),
     /// A kernel-assigned ID, valid only until the next unmount or reboot.
-    Passing(String),
+    #[serde(rename = "passing")]
+    Transient(String),
 }
 
 /// The file system and mount point that hold a directory.
@@ -47,7 +49,7 @@ impl Volume {
     pub fn of_claim(claim: &str, volume_id: &str) -> Self {
         Self {
             mount: format!("claim {claim}"),
-            file_system: FileSystemId::Lasting(volume_id.to_owned()),
+            file_system: FileSystemId::Persistent(volume_id.to_owned()),
         }
     }
 
@@ -63,7 +65,8 @@ impl Volume {
 #[serde(rename_all = "snake_case")]
 pub enum SourceTrust<T> {
     /// The source saw the member while it served, so it is trusted if it later reports the member as gone.
-    Earned {
+    #[serde(rename = "earned")]
+    Trusted {
         /// The source's last reading.
         #[serde(rename = "saw")]
         reading: T,
@@ -71,7 +74,8 @@ pub enum SourceTrust<T> {
         since: Time,
     },
     /// The source reported a serving member as absent, so it is misconfigured.
-    Wrong {
+    #[serde(rename = "wrong")]
+    Misconfigured {
         /// The source's last report, for operators.
         #[serde(rename = "said")]
         report: String,
@@ -99,13 +103,13 @@ pub struct MemberSourceTrust {
 impl<T> SourceTrust<T> {
     fn since_mut(&mut self) -> &mut Time {
         match self {
-            Self::Earned { since, .. } | Self::Wrong { since, .. } => since,
+            Self::Trusted { since, .. } | Self::Misconfigured { since, .. } => since,
         }
     }
 
     /// Returns `self` as the successor of `earlier`. If both are the same variant, `since` keeps its earlier value.
     fn superseding(mut self, earlier: Option<Self>) -> Self {
-        let is_earned = |trust: &Self| matches!(trust, Self::Earned { .. });
+        let is_earned = |trust: &Self| matches!(trust, Self::Trusted { .. });
         if let Some(mut earlier) = earlier.filter(|trust| is_earned(trust) == is_earned(&self)) {
             *self.since_mut() = *earlier.since_mut();
         }
@@ -116,7 +120,7 @@ impl<T> SourceTrust<T> {
 impl MemberSourceTrust {
     /// Whether the host showed the member's data while it served.
     pub fn is_data_source_trusted(&self) -> bool {
-        matches!(self.data, Some(SourceTrust::Earned { .. }))
+        matches!(self.data, Some(SourceTrust::Trusted { .. }))
     }
 
     /// Merges in a later probe. A source without a new reading keeps its state.

@@ -84,7 +84,7 @@ impl MemberSourceTrust {
             let text = || format!("Prometheus cannot scrape {name}");
             if *up { trusted_source((), at) } else { contradicted_source(text(), at) }
         });
-        let is_process_seen = matches!(process, Some(SourceTrust::Earned { .. }));
+        let is_process_seen = matches!(process, Some(SourceTrust::Trusted { .. }));
         let machine =
             evidence.hosts.get(host).filter(|_| is_process_seen).and_then(|host| host.machine);
         Some(Self { process, data, metrics, up, machine })
@@ -100,11 +100,11 @@ impl MemberSourceTrust {
 }
 
 fn trusted_source<T>(reading: T, since: Time) -> SourceTrust<T> {
-    SourceTrust::Earned { reading, since }
+    SourceTrust::Trusted { reading, since }
 }
 
 fn contradicted_source<T>(report: String, since: Time) -> SourceTrust<T> {
-    SourceTrust::Wrong { report, since }
+    SourceTrust::Misconfigured { report, since }
 }
 
 /// Explains why a process is not this member's, if so. Its `--name` decides. Without that flag, a process that is also
@@ -190,7 +190,11 @@ pub fn discard_untrusted_readings(
             discard_unless_trusted(&mut readings.process, trust.process.as_ref(), &report);
         }
         if let Some(report) = foreign_processes.get(name) {
-            mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
+            mark_unknown(
+                &mut readings.process,
+                UnknownReadingCause::UntrustedSource,
+                report.clone(),
+            );
         }
         if readings.up.value() == Some(&false) {
             let report = "Prometheus cannot scrape it";
@@ -238,7 +242,7 @@ fn unconfirmed_volumes_reason(
     let read = evidence.quorum_read.as_ref()?;
     let is_pod = |name: &MemberName| {
         let data = stored.source_trust.get(name).and_then(|trust| trust.data.as_ref());
-        matches!(data, Some(SourceTrust::Earned { reading, .. }) if reading.iter().any(Volume::is_claim))
+        matches!(data, Some(SourceTrust::Trusted { reading, .. }) if reading.iter().any(Volume::is_claim))
     };
     let is_unread =
         |name: &MemberName| evidence.members.get(name).is_some_and(|it| it.data.value().is_none());
@@ -279,10 +283,10 @@ fn discard_other_machine_readings(
         old_machine.as_simple()
     );
     if readings.process.value() == Some(&None) {
-        mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
+        mark_unknown(&mut readings.process, UnknownReadingCause::UntrustedSource, report.clone());
     }
     if readings.data.value().is_some_and(|data| data.state != DataState::Present) {
-        mark_unknown(&mut readings.data, UnknownReadingCause::Unearned, report);
+        mark_unknown(&mut readings.data, UnknownReadingCause::UntrustedSource, report);
     }
 }
 
@@ -314,9 +318,9 @@ fn discard_misplaced_data(
     };
     if let Some(owner) = data.owner.filter(|owner| id.is_some_and(|id| id != *owner)) {
         let report = format!("another member's data ({owner}) is in its data directory on {host}");
-        mark_unknown(reading, UnknownReadingCause::Unearned, report);
+        mark_unknown(reading, UnknownReadingCause::UntrustedSource, report);
         reading.is_foreign_data = true;
-    } else if let Some(SourceTrust::Earned { reading: known_volumes, .. }) = trust
+    } else if let Some(SourceTrust::Trusted { reading: known_volumes, .. }) = trust
         && let Some(report) = data.volume_mismatch_reason(known_volumes)
     {
         mark_unknown(reading, UnknownReadingCause::Unmounted, format!("{report} on {host}"));
@@ -329,7 +333,7 @@ fn mark_replacement_volume_empty(
     readings: &mut MemberEvidence,
     trust: Option<&SourceTrust<Vec<Volume>>>,
 ) {
-    let (ReadingValue::Known(data), Some(SourceTrust::Earned { reading, .. })) =
+    let (ReadingValue::Known(data), Some(SourceTrust::Trusted { reading, .. })) =
         (&mut readings.data.answer, trust)
     else {
         return;
@@ -352,10 +356,10 @@ fn apply_data_trust(
     let Some(data) = reading.value() else { return };
     let is_present = data.state == DataState::Present;
     let outcome = match trust {
-        Some(SourceTrust::Earned { reading: known_volumes, .. }) => {
+        Some(SourceTrust::Trusted { reading: known_volumes, .. }) => {
             data.permanence_if_missing(known_volumes)
         }
-        Some(SourceTrust::Wrong { .. }) | None => {
+        Some(SourceTrust::Misconfigured { .. }) | None => {
             if !is_present {
                 let report = format!("its data directory on {host} is {}", data.state.label());
                 discard_unless_trusted(reading, trust, &report);
@@ -379,11 +383,15 @@ fn discard_unless_trusted<T, S>(
     report: &str,
 ) {
     let why = match trust {
-        Some(SourceTrust::Earned { .. }) => return,
-        Some(SourceTrust::Wrong { .. }) => "also reported while the member was serving",
+        Some(SourceTrust::Trusted { .. }) => return,
+        Some(SourceTrust::Misconfigured { .. }) => "also reported while the member was serving",
         None => "this source never saw the member serving",
     };
-    mark_unknown(reading, UnknownReadingCause::Unearned, format!("{report} (ignored: {why})"));
+    mark_unknown(
+        reading,
+        UnknownReadingCause::UntrustedSource,
+        format!("{report} (ignored: {why})"),
+    );
 }
 
 fn mark_unknown<T>(reading: &mut Reading<T>, cause: UnknownReadingCause, mut detail: String) {
@@ -437,7 +445,7 @@ impl DataDirReading {
         let is_same = |one: &Volume, other: &Volume| {
             let ids = (&one.file_system, &other.file_system);
             let are_ids_persistent =
-                matches!(ids, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
+                matches!(ids, (FileSystemId::Persistent(_), FileSystemId::Persistent(_)));
             one.mount == other.mount && (!are_ids_persistent || ids.0 == ids.1)
         };
         let all_in = |some: &[Volume], others: &[Volume]| {
@@ -448,10 +456,10 @@ impl DataDirReading {
 
     /// Whether another file system is mounted in place of `volume`, and the old one is on none of the host's devices.
     fn has_replaced_volume(&self, volume: &Volume) -> bool {
-        let FileSystemId::Lasting(old) = &volume.file_system else { return false };
+        let FileSystemId::Persistent(old) = &volume.file_system else { return false };
         let in_place = self.volumes.iter().find(|current| current.mount == volume.mount);
-        let has_persistent_id =
-            in_place.is_some_and(|current| matches!(current.file_system, FileSystemId::Lasting(_)));
+        let has_persistent_id = in_place
+            .is_some_and(|current| matches!(current.file_system, FileSystemId::Persistent(_)));
         has_persistent_id
             && self.attached_file_systems.as_ref().is_some_and(|attached| !attached.contains(old))
     }
@@ -478,7 +486,7 @@ impl LastKnownState {
     ) -> bool {
         let trust = self.source_trust.get(name).and_then(|trust| trust.process.as_ref());
         let id = self.quorum_read.members.get(name).map(|listed| listed.id);
-        id == listed.map(|listed| listed.id) && matches!(trust, Some(SourceTrust::Earned { .. }))
+        id == listed.map(|listed| listed.id) && matches!(trust, Some(SourceTrust::Trusted { .. }))
     }
 
     /// The current and the previous machine ID, if the member's host is no longer the machine that it served on.
@@ -497,8 +505,8 @@ impl LastKnownState {
     pub fn source_contradictions(&self) -> Vec<SourceContradiction> {
         fn contradicting_report<T>(trust: Option<&SourceTrust<T>>) -> Option<(&String, Time)> {
             match trust {
-                Some(SourceTrust::Wrong { report, since }) => Some((report, *since)),
-                Some(SourceTrust::Earned { .. }) | None => None,
+                Some(SourceTrust::Misconfigured { report, since }) => Some((report, *since)),
+                Some(SourceTrust::Trusted { .. }) | None => None,
             }
         }
         let all = self.source_trust.iter().flat_map(|(member, trust)| {

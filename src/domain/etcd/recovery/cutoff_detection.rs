@@ -31,7 +31,7 @@ use crate::{
 
 /// A probe without a trusted linearizable read, and its context.
 #[derive(Clone, Copy, Debug)]
-pub struct ProbeWithoutQuorum<'a> {
+pub struct ProbeWithoutTrustedRead<'a> {
     /// The readings.
     pub evidence: &'a EtcdEvidence,
     /// The verdict and the members' states.
@@ -53,7 +53,7 @@ impl LastKnownState {
     /// Updates the stored state from a probe that has no trusted linearizable read. Records any cluster that answers
     /// with a different history, the highest revisions seen, and the time since which no majority could write.
     #[must_use]
-    pub fn update_without_quorum(mut self, probe: ProbeWithoutQuorum<'_>) -> Self {
+    pub fn update_without_trusted_read(mut self, probe: ProbeWithoutTrustedRead<'_>) -> Self {
         // Ignore a read that began before the stored one finished. Its revision can be lower even if it comes from the
         // same history.
         let untrusted_read =
@@ -61,7 +61,7 @@ impl LastKnownState {
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
         let is_lineage_unknown =
-            || Lineage::classify(probe.evidence, &self, &[]) == Lineage::Unread;
+            || Lineage::classify(probe.evidence, &self, &[]) == Lineage::Unknown;
         if let Some(untrusted_read) = untrusted_read.filter(|_| !is_lineage_unknown()) {
             self.other_history = Some(untrusted_read.cluster_identity().into());
         }
@@ -95,6 +95,7 @@ impl LastKnownState {
             (Some(old_cutoff), None) => {
                 Some(old_cutoff).filter(|old_cutoff| stays_final(old_cutoff, None))
             }
+            // Nothing was written since the earlier cutoff, so it still holds, unless an election proves a later quorum.
             (Some(old_cutoff), Some(new_cutoff))
                 if stays_final(&old_cutoff, Some(&new_cutoff))
                     && self.highest_revision <= old_cutoff.revision =>
@@ -138,7 +139,7 @@ impl LastKnownState {
     }
 
     /// The write cutoff that this probe alone shows.
-    fn write_cutoff_from_probe(&self, probe: ProbeWithoutQuorum<'_>) -> Option<WriteCutoff> {
+    fn write_cutoff_from_probe(&self, probe: ProbeWithoutTrustedRead<'_>) -> Option<WriteCutoff> {
         if probe.judgement.isolation.is_some() {
             return None;
         }
@@ -172,7 +173,7 @@ impl LastKnownState {
     }
 
     /// Whether a majority of the voters runs again, on any data, or has the data to do so.
-    fn majority_may_write(&self, probe: ProbeWithoutQuorum<'_>) -> bool {
+    fn majority_may_write(&self, probe: ProbeWithoutTrustedRead<'_>) -> bool {
         let state = |name| probe.judgement.members.get(name);
         let voters = self.quorum_read.voters();
         let is_running = |name| probe.evidence.members.get(name).is_some_and(could_accept_writes);
@@ -189,7 +190,7 @@ impl LastKnownState {
     /// Since when a voter could not take part in writes. `None` if nothing shows that.
     fn voter_cutoff(
         &self,
-        probe: ProbeWithoutQuorum<'_>,
+        probe: ProbeWithoutTrustedRead<'_>,
         name: &MemberName,
         id: EtcdId,
     ) -> Option<VoterCutoff> {
@@ -240,7 +241,10 @@ impl LastKnownState {
     }
 
     /// The number of leader changes that each voter's metrics report.
-    fn leader_change_counts(&self, probe: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
+    fn leader_change_counts(
+        &self,
+        probe: ProbeWithoutTrustedRead<'_>,
+    ) -> SmallMap<MemberName, i64> {
         let voters = self.quorum_read.voters();
         voters
             .filter_map(|(name, listed)| {

@@ -59,7 +59,7 @@ fn data_reading(state: DataState, mark: Option<&str>) -> Reading<DataDirReading>
 
 /// The volume that holds every member's data.
 pub fn default_volume() -> Volume {
-    Volume { mount: "/".into(), file_system: FileSystemId::Lasting("ext:1".into()) }
+    Volume { mount: "/".into(), file_system: FileSystemId::Persistent("ext:1".into()) }
 }
 
 fn process_reading(pid: u32) -> Reading<Option<Process>> {

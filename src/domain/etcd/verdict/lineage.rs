@@ -20,7 +20,7 @@ pub(crate) enum Lineage {
     /// Nothing shows that the cluster was recreated.
     Unbroken,
     /// The cluster may have been recreated, and the readings that could rule that out are missing.
-    Unread,
+    Unknown,
     /// The cluster has another history, by this evidence.
     Broken(DoubtSign),
 }
@@ -41,7 +41,7 @@ impl Lineage {
         }
         match Self::of_voters(evidence, last_known, read) {
             broken @ Self::Broken(_) => broken,
-            undecided @ (Self::Unbroken | Self::Unread) => {
+            undecided @ (Self::Unbroken | Self::Unknown) => {
                 sign_of_other_data(evidence, last_known, read).map_or(undecided, Self::Broken)
             }
         }
@@ -63,7 +63,7 @@ impl Lineage {
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
         // The cluster came up between the status requests and the read.
         if furthest.is_none() && read.cluster_id != last_known.quorum_read.cluster_id {
-            return Self::Unread;
+            return Self::Unknown;
         }
         let if_not_recreated = if only_absent_voters_remain(last_known, read) {
             Self::Broken(DoubtSign::Lagging)
@@ -80,7 +80,7 @@ impl Lineage {
         if old_data_states().any(|state| state == Some(true)) {
             if_not_recreated
         } else if old_data_states().any(|state| state.is_none()) {
-            Self::Unread
+            Self::Unknown
         } else {
             Self::Broken(sign)
         }

@@ -597,7 +597,7 @@ fn assess_unresponsive_member(
 /// Why quorate could not send the probe at all, if so. The missing answer then says nothing about the member.
 fn probe_not_sent_reason(readings: &MemberEvidence) -> Option<&str> {
     match &readings.client.answer {
-        ReadingValue::Unknown { cause: UnknownReadingCause::Blind, detail } => Some(detail),
+        ReadingValue::Unknown { cause: UnknownReadingCause::LocalFault, detail } => Some(detail),
         ReadingValue::Unknown { .. } | ReadingValue::Known(_) => None,
     }
 }

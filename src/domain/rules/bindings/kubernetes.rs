@@ -94,9 +94,9 @@ pub(crate) fn nodes_value(judgement: &Nodes) -> Value {
 
 fn servers_value(judgement: &Servers, nodes: Option<&Nodes>) -> Option<Value> {
     let servers = judgement.servers.iter().filter_map(|server| {
-        // An `Unreached` server is ready when probed from its own host, but quorate cannot reach it, as can happen
+        // A `ReadyOnlyLocally` server is ready when probed from its own host, but quorate cannot reach it, as can happen
         // behind a load balancer. Count it as ready, so that it is not restarted or waited for in vain.
-        let is_ready_locally = (server.status == ApiServerStatus::Unreached).then_some(true);
+        let is_ready_locally = (server.status == ApiServerStatus::ReadyOnlyLocally).then_some(true);
         Some(server_value(
             server.host.as_ref()?,
             server.status.is_ready().or(is_ready_locally),

@@ -42,7 +42,7 @@ pub(super) fn charge_for_value(
     depth: usize,
 ) -> Result<(), EvalError> {
     if depth > MAX_HEIGHT {
-        return Err(EvalError::Spent);
+        return Err(EvalError::CostLimitExceeded);
     }
     charge(fuel, 1 + value.as_str().map_or(0, str::len) / BYTES_PER_STEP)?;
     for item in value.as_list().unwrap_or_default() {
@@ -58,7 +58,7 @@ pub(super) fn charge_for_value(
 fn charge(fuel: &mut u64, steps: usize) -> Result<(), EvalError> {
     let left = u64::try_from(steps).ok().and_then(|steps| fuel.checked_sub(steps));
     *fuel = left.unwrap_or(0);
-    left.map(|_| ()).ok_or(EvalError::Spent)
+    left.map(|_| ()).ok_or(EvalError::CostLimitExceeded)
 }
 
 /// The current value of a loop variable.
@@ -191,7 +191,7 @@ impl Evaluator<'_, '_> {
     /// result, even if the other operand is unknown or fails.
     fn eval_logical_op(&mut self, x: &ExprNode, y: &ExprNode, decisive: bool) -> BoolResult {
         let first = self.eval_bool(x);
-        if first == Ok(decisive) || first == Err(EvalError::Spent) {
+        if first == Ok(decisive) || first == Err(EvalError::CostLimitExceeded) {
             return first;
         }
         let second = self.eval_bool(y);
@@ -354,7 +354,9 @@ impl Evaluator<'_, '_> {
                 LoopKind::All | LoopKind::Exists => {
                     let decisive = loop_node.kind == LoopKind::Exists;
                     let body_result = self.eval_bool(&loop_node.body);
-                    if body_result == Ok(decisive) || body_result == Err(EvalError::Spent) {
+                    if body_result == Ok(decisive)
+                        || body_result == Err(EvalError::CostLimitExceeded)
+                    {
                         return body_result.map(Value::Bool);
                     }
                     combined = more_severe_result(combined, body_result);
@@ -405,7 +407,7 @@ fn more_severe_result(a: BoolResult, b: BoolResult) -> BoolResult {
         Ok(_) => 0,
         Err(EvalError::Error { .. } | EvalError::Reply { .. }) => 1,
         Err(EvalError::Unknown { .. }) => 2,
-        Err(EvalError::Spent) => 3,
+        Err(EvalError::CostLimitExceeded) => 3,
     };
     if rank(&b) > rank(&a) { b } else { a }
 }

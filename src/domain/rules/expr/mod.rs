@@ -128,7 +128,7 @@ pub enum EvalError {
     },
     /// The evaluation exceeded its cost limit. Unlike other errors, this one is not ignored by `&&`, `||`, `all` or `exists`, even if another operand would decide the result.
     #[error("the expression exceeded its evaluation cost limit")]
-    Spent,
+    CostLimitExceeded,
 }
 
 impl EvalError {
@@ -143,7 +143,7 @@ impl EvalError {
             Self::Unknown { path, span } => Self::Unknown { path, span: shift(span) },
             Self::Error { message, span } => Self::Error { message, span: shift(span) },
             Self::Reply { message, span } => Self::Reply { message, span: shift(span) },
-            Self::Spent => Self::Spent,
+            Self::CostLimitExceeded => Self::CostLimitExceeded,
         }
     }
 }
@@ -217,7 +217,7 @@ impl Expr {
         })))
     }
 
-    /// Like [`Expr::compile`], but the result must be a bool. Any other type is reported as a problem that spans the
+    /// Like [`Expr::compile`], but the result must be a bool. Any other known type is reported as a problem that spans the
     /// whole source.
     pub fn compile_bool(source: &str, schema: &Schema) -> Result<Self, Vec<CompileProblem>> {
         let expr = Self::compile(source, schema)?;

@@ -143,7 +143,10 @@ impl EvalError {
                 let message = format!("cannot use `{}`: {message}", expression.trim());
                 Self::Reply { message, span }
             }
-            Self::Error { .. } | Self::Unknown { .. } | Self::Reply { .. } | Self::Spent => self,
+            Self::Error { .. }
+            | Self::Unknown { .. }
+            | Self::Reply { .. }
+            | Self::CostLimitExceeded => self,
         }
     }
 }

@@ -140,7 +140,7 @@ fn format_outcome(result: Result<Value, EvalError>) -> String {
         Err(EvalError::Unknown { path, .. }) => format!("? {path}"),
         Err(EvalError::Error { message, .. }) => format!("! {message}"),
         Err(EvalError::Reply { message, .. }) => format!("reply: {message}"),
-        Err(EvalError::Spent) => "spent".into(),
+        Err(EvalError::CostLimitExceeded) => "spent".into(),
     }
 }
 

@@ -63,7 +63,9 @@ impl Variables for RungVariables<'_> {
             Some(Ok(value)) => Some(value.clone()),
             Some(Err(EvalError::Unknown { .. })) => None,
             Some(Err(
-                error @ (EvalError::Error { .. } | EvalError::Reply { .. } | EvalError::Spent),
+                error @ (EvalError::Error { .. }
+                | EvalError::Reply { .. }
+                | EvalError::CostLimitExceeded),
             )) => {
                 self.failure.replace(Some(error.clone()));
                 None

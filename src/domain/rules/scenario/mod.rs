@@ -142,7 +142,7 @@ pub enum ScenarioEventKind {
     /// Alerts are delivered in one webhook request, each with these annotations.
     Alerts(Vec<Labels>, ScenarioAlertStatus, Option<Labels>),
     /// An operator runs a subcommand of `quorate`, such as `approve`.
-    Order(ScenarioCommand),
+    Command(ScenarioCommand),
     /// An operator attests that this member is permanently lost.
     Attest(String),
     /// An operator attests that this node's machine is off.
@@ -163,7 +163,7 @@ pub enum ScenarioEventKind {
     /// quorate is killed, and started again.
     Restart,
     /// An operator runs a command on the run for this node.
-    OrderForNode(ScenarioCommand, String),
+    CommandForNode(ScenarioCommand, String),
     /// An operator resets the circuit breaker.
     ResetBreaker,
     /// The replies to requests, commands, reads of logs or Jobs change.

@@ -139,7 +139,7 @@ pub enum SimulatedChange {
     /// Sets the state of the API server on a member's host.
     Plane(String, ControlPlaneState),
     /// Sets whether quorate itself is network-isolated.
-    Blind(bool),
+    Isolated(bool),
     /// Sets the state of a member's or node's machine.
     Machine(String, SimulatedMachineState),
     /// Sets the state of the power controller of a member's or node's host.

@@ -131,9 +131,9 @@ fn parse_command_event(
 ) -> Option<ScenarioEventKind> {
     if command.applies_to_run() && node.as_str().is_some() {
         let name = read_known_name(node, "node", &cluster.nodes, sink)?;
-        return Some(ScenarioEventKind::OrderForNode(command, name.to_owned()));
+        return Some(ScenarioEventKind::CommandForNode(command, name.to_owned()));
     }
-    boolean(node, sink)?.then_some(ScenarioEventKind::Order(command))
+    boolean(node, sink)?.then_some(ScenarioEventKind::Command(command))
 }
 
 fn parse_state_event(
@@ -190,7 +190,7 @@ fn parse_state_event(
             .extend(PLANE_WORDS.read(node, sink).map(|state| SimulatedChange::Plane(name, state)));
     }
     changes.extend(
-        fields.get("blind").and_then(|node| boolean(node, sink)).map(SimulatedChange::Blind),
+        fields.get("blind").and_then(|node| boolean(node, sink)).map(SimulatedChange::Isolated),
     );
     changes.extend(parse_machine_changes(&mut fields, cluster, sink));
     changes.extend(parse_certificate_changes(&mut fields, cluster, sink));

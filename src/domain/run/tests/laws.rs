@@ -210,7 +210,7 @@ impl RunSimulation<'_> {
     fn simulate_operator(&mut self) {
         let past = self.run.point_of_no_return.is_some();
         let event = if self.dice.one_in(6) {
-            let outcome = Outcome::Parked;
+            let outcome = Outcome::Abandoned;
             RunEvent::UnwindStarted {
                 outcome,
                 failure: tool_failure(),

@@ -224,7 +224,7 @@ fn sample_events(run: &Run) -> Vec<(String, RunEvent)> {
             entry_started(run, entry_key("a", CleanupList::Finally, 1)),
         ),
         ("with undo", unwind_started(Outcome::Cancelled, true)),
-        ("without undo", unwind_started(Outcome::Parked, false)),
+        ("without undo", unwind_started(Outcome::Abandoned, false)),
         ("", run_parked()),
         ("", resumed),
         ("", RunEvent::Verified),

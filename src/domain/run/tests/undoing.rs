@@ -73,7 +73,7 @@ fn doubted_step_parks_and_is_rechecked() {
     // After an abandon, the step is checked once more and rolled back if its result is still unknown.
     apply_events(
         &mut run,
-        [step_doubted("a"), run_parked(), unwind_started(Outcome::Parked, true)],
+        [step_doubted("a"), run_parked(), unwind_started(Outcome::Abandoned, true)],
     );
     assert_eq!(available_work_labels(&run), ["? a"]);
     apply_events(&mut run, [step_doubted("a")]);
@@ -170,7 +170,7 @@ fn doubted_undo_parks_run() {
     apply_events(&mut run, [again]);
     assert_eq!(available_work_labels(&run), ["undo a 0"]);
     // After an abandon, the remaining cleanup runs and the outcome is `failed`.
-    apply_events(&mut run, [doubt, run_parked(), unwind_started(Outcome::Parked, true)]);
+    apply_events(&mut run, [doubt, run_parked(), unwind_started(Outcome::Abandoned, true)]);
     let end = FakeRunExecutor::default().run_and_trace(&mut run);
     assert_eq!(end, ["finally a 0", "finish failed"]);
 }

@@ -73,8 +73,9 @@ async fn broken_follow_up_is_retried() {
         bed.lose_majority().await;
         bed.wait_until_finished_or_parked(900).await;
         let proved = async |bed: &EngineHarness| {
-            let waits = bed
-                .read_cluster_state(|s| s.follow_ups.iter().any(|w| w.kind == FollowUpKind::Proof));
+            let waits = bed.read_cluster_state(|s| {
+                s.follow_ups.iter().any(|w| w.kind == FollowUpKind::DataComparison)
+            });
             !waits.await
         };
         bed.wait_until(1200, "the proof is made", proved).await;
@@ -512,7 +513,7 @@ async fn long_queued_probe_raises_warning() {
             prometheus_max: None,
             tools: None,
         };
-        let next = cell.step(&[Input::Looked(looked.into())], began).next;
+        let next = cell.step(&[Input::EtcdProbed(looked.into())], began).next;
         next.probes.warnings.iter().any(|one| one.text.contains("open files"))
     };
     assert_eq!([1, 50].map(is_told), [false, true]);

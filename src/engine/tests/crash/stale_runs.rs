@@ -43,7 +43,7 @@ async fn repair_by_forcing_cluster() -> (EngineHarness, Batch, Vec<Entry>) {
     bed.target.set_member_state("m3", SimulatedMemberState::Gone);
     bed.advance_secs(30).await;
     for _ in 0..2 {
-        bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+        bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
     }
     let (cluster, playbook) = ("c1".into(), "etcd-force-new-cluster".into());
     let order = ManualRunRequest {

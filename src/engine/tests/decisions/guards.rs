@@ -260,7 +260,7 @@ async fn verification_repeats_after_ten_minutes() {
         bed.read_cluster_state(|state| state.follow_ups.iter().map(|w| w.kind).collect::<Vec<_>>())
             .await
     };
-    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers, FollowUpKind::Proof]);
+    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers, FollowUpKind::DataComparison]);
     let rebuilt =
         bed.runs().await[0].step("restore").unwrap().output().unwrap()["cluster_id"].clone();
     let ids = bed.read_cluster_state(|state| {

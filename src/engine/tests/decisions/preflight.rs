@@ -37,7 +37,7 @@ async fn preflight_repeats_after_outage() {
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
     bed.stop_majority_and_alert().await;
     bed.advance_secs(20).await;
-    drop(bed.command(OperatorCommand::Examine("c1".into())).await);
+    drop(bed.command(OperatorCommand::Preflight("c1".into())).await);
     let during = last_preflight_time(&bed).await;
     bed.wait_until_finished_or_parked(900).await;
     bed.send_alert("etcdMembersDown", &[], false).await;

@@ -180,5 +180,5 @@ async fn diagnostic_never_stays_parked() {
     bed.reload_clusters(Vec::new()).await;
     let has_ended = async |bed: &EngineHarness| bed.runs().await[0].finished.is_some();
     bed.wait_until(60, "the diagnostic ends", has_ended).await;
-    assert_eq!(first_diagnostic(&bed).await.outcome, Some(Outcome::Parked));
+    assert_eq!(first_diagnostic(&bed).await.outcome, Some(Outcome::Abandoned));
 }

@@ -140,7 +140,7 @@ async fn force_refuses_if_majority_may_return() {
         for lost in ["m2", "m3"] {
             bed.attest(lost, 36_000).await.unwrap();
         }
-        bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+        bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
         start_manual_run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
         let ended = bed.wait_until_finished_or_parked(900).await;
         let (outcome, failure, ..) = ended.finished.unwrap();
@@ -160,7 +160,7 @@ async fn force_from_lagging_survivor(target: FakeTarget) -> (EngineHarness, Run)
     }
     bed.target.set_member_state("m1", SimulatedMemberState::Laggard(5));
     bed.advance_secs(60).await;
-    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+    bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
     start_manual_run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
     let asking = bed.wait_for_approval_request().await;
     bed.approve(&asking, None).await.unwrap();
@@ -216,7 +216,7 @@ async fn force_refuses_survivor_with_force_flag() {
     }
     bed.advance_secs(60).await;
     bed.attest("m1", 36_000).await.unwrap(); // The survivor's data is still read in place.
-    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+    bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
     start_manual_run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
     let ended = bed.wait_until_finished_or_parked(900).await;
     let (outcome, failure, ..) = ended.finished.unwrap();

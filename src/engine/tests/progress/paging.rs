@@ -426,7 +426,7 @@ impl Simulation {
     }
 
     async fn act_as_operator(&mut self) -> Result<(), String> {
-        self.bed.command(OperatorCommand::Look("c1".into())).await.map_err(|it| it.to_string())?;
+        self.bed.command(OperatorCommand::Probe("c1".into())).await.map_err(|it| it.to_string())?;
         let is_idle = cell(&self.bed).state.open_runs().next().is_none();
         let is_late = self
             .faulty_since

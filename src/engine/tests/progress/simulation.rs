@@ -147,7 +147,7 @@ impl Simulation {
                         overrides,
                     };
                     // The API probes before it starts a run.
-                    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+                    bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
                     drop(bed.command(OperatorCommand::Run(Box::new(request))).await);
                 } else if let Command::ReviewRun(id) = command {
                     let run = cell(bed).state.runs[&id].clone();

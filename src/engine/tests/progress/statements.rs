@@ -104,7 +104,7 @@ async fn rebuilt_cluster_is_not_called_lost() {
     bed.target.add_fault(Fault::new(FaultedRequestKind::Act, "etcd.member_add_learner", hangs));
     approve(&bed, run.id).await;
     bed.target.wait_for_hung_call().await;
-    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+    bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
     let text = statements(&bed);
     assert!(bed.target.write_as_client(1) && !text.contains("has lost quorum"), "{text}");
 }

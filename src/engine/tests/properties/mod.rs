@@ -269,7 +269,7 @@ pub(super) async fn probe_cluster_now(bed: &EngineHarness) {
     for _ in 0..2 {
         // Probe twice. The first reply may come from a periodic probe that started at the same moment, and those do not
         // check the tools on the hosts.
-        bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
+        bed.command(OperatorCommand::Probe("c1".into())).await.unwrap();
     }
 }
 

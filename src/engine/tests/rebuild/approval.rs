@@ -233,7 +233,7 @@ async fn parked_run_awaits_resume_or_abandon() {
         let verb = if resumes { OperatorCommand::Resume } else { OperatorCommand::Abandon };
         bed.command(verb(run.id, sample_attribution())).await.unwrap();
         bed.wait_until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
-        let expected = if resumes { Outcome::Succeeded } else { Outcome::Parked };
+        let expected = if resumes { Outcome::Succeeded } else { Outcome::Abandoned };
         assert_eq!(outcome(&bed.runs().await[0]), Some(expected));
         bed.wait_until(300, "closes", async |bed| bed.first_incident_outcome().await.is_some())
             .await;

@@ -32,7 +32,7 @@ impl FaultSimulation {
     pub(super) fn start_effect(&mut self, at: usize, effect: Effect) -> Result<(), String> {
         let began = self.quorate_clock_time();
         match effect {
-            Effect::Look(wanted) => {
+            Effect::ProbeEtcd(wanted) => {
                 self.report.looks += 1;
                 let wrong = self.next_request_fault(at, SimRequestKind::Look);
                 self.start_probe(
@@ -41,7 +41,7 @@ impl FaultSimulation {
                     (ProbePace::Full, wrong),
                 );
             }
-            Effect::RunLook(pace) => {
+            Effect::ProbeForRuns(pace) => {
                 self.report.looks += 1;
                 let wrong = self.next_request_fault(at, SimRequestKind::RunLook);
                 self.start_probe(at, PendingSimRequest::RunLook(began, wrong), (pace, wrong));
@@ -50,7 +50,7 @@ impl FaultSimulation {
             Effect::Unclaim(run) => {
                 self.slots[at].world.release_claim(run);
             }
-            Effect::Prove(follow_up, call) => {
+            Effect::CompareData(follow_up, call) => {
                 self.start_probe(
                     at,
                     PendingSimRequest::Prove(follow_up, call),
@@ -60,16 +60,16 @@ impl FaultSimulation {
             // These effects need no simulation. There is no Alertmanager or Kubernetes, operators do not wait for
             // replies, cancelled calls end by themselves, a run's claim on its cluster never expires, and preflight
             // checks would always pass.
-            Effect::Reconcile
-            | Effect::LookAtNodes(_)
+            Effect::FetchAlerts
+            | Effect::ProbeNodes(_)
             | Effect::ProbePower(_)
             | Effect::Query { .. }
             | Effect::Unmark(..)
             | Effect::Clean(..)
-            | Effect::Examine(_)
+            | Effect::Preflight(_)
             | Effect::Renew(_)
             | Effect::Answer(..)
-            | Effect::CutOff(_) => {}
+            | Effect::InterruptCall(_) => {}
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl FaultSimulation {
         };
         let (input, wrong) = match waiting {
             PendingSimRequest::Look(_, _, wrong) if hangs(&wrong) => {
-                (Input::LookFailed("no look in time".into()), wrong)
+                (Input::EtcdProbeFailed("no look in time".into()), wrong)
             }
             PendingSimRequest::Look(wanted, began, wrong) => {
                 let evidence = if fails(&wrong) {
@@ -142,12 +142,12 @@ impl FaultSimulation {
                 let tools = wanted.check_tools.then(|| Ok(look::installed_tools(world)));
                 let (is_shallow, prometheus_max) = (wanted.is_shallow, None);
                 let looked = EtcdProbeResult { began, evidence, is_shallow, prometheus_max, tools };
-                (Input::Looked(Box::new(looked)), wrong)
+                (Input::EtcdProbed(Box::new(looked)), wrong)
             }
             PendingSimRequest::RunLook(began, wrong) => {
                 let evidence =
                     (!hangs(&wrong) && !fails(&wrong)).then(|| look::probe_cluster(world, now));
-                (Input::RunLooked(Box::new(RunProbeResult { began, evidence })), wrong)
+                (Input::ProbedForRuns(Box::new(RunProbeResult { began, evidence })), wrong)
             }
             PendingSimRequest::Prove(follow_up, call) => {
                 let slot = &mut self.slots[at];
@@ -156,7 +156,7 @@ impl FaultSimulation {
                 let equal = done
                     .zip(proof)
                     .and_then(|(done, proof)| proof.data_consistency_result(&done.output));
-                (Input::Proved(follow_up, equal), None)
+                (Input::DataCompared(follow_up, equal), None)
             }
             PendingSimRequest::Call(..) => return Ok(()),
         };

@@ -117,7 +117,7 @@ impl SimIntake {
                 self.rows.insert(fold.alert.id, fold.alert.to_row());
             }
             let OwnerId(place) = fold.alert.owner();
-            if !matches!(fold.arrival, AlertArrival::OldNews(_))
+            if !matches!(fold.arrival, AlertArrival::Stale(_))
                 && fold.alert.owner() != OwnerId::NONE
             {
                 let place = usize::try_from(place).unwrap_or(usize::MAX);

@@ -71,7 +71,7 @@ impl FaultSimulation {
                 self.slots[at].laws.permit_data_loss();
             }
             if self.is_up {
-                self.queue_cell_input(at, Input::Ordered(0, order))?;
+                self.queue_cell_input(at, Input::OperatorCommand(0, order))?;
             }
         }
         Ok(())

@@ -287,7 +287,7 @@ impl FaultSimulation {
                 let held = self.quorate_clock_time().after(COMMIT_RETRY_DELAY);
                 let slot = &mut self.slots[at];
                 for input in committing.inputs.into_iter().rev() {
-                    if !matches!(input, Input::Ordered(..)) {
+                    if !matches!(input, Input::OperatorCommand(..)) {
                         slot.inbox.push_front(input);
                     }
                 }

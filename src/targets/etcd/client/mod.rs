@@ -121,12 +121,12 @@ impl From<etcd_client::Error> for EtcdCallError {
         let (cause, kind) = match find_tls_error(&error) {
             Some(_) => (UnknownReadingCause::Tls, ErrorKind::Denied),
             None if is_forward_failure(&error) => {
-                (UnknownReadingCause::Blind, ErrorKind::Unavailable)
+                (UnknownReadingCause::LocalFault, ErrorKind::Unavailable)
             }
             None => classify(code, &detail),
         };
         // A connection that is forwarded through Kubernetes can also break without the member's doing.
-        if cause != UnknownReadingCause::Blind
+        if cause != UnknownReadingCause::LocalFault
             && CUT_CONNECTION_MESSAGES.iter().any(|part| detail.contains(part))
         {
             let detail = "the member stopped answering: the connection was closed unexpectedly";

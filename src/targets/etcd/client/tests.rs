@@ -170,6 +170,9 @@ async fn forward_failure_is_a_local_fault() {
         auth::TokenInjector::default().wrap_channel(endpoint.connect_with_connector_lazy(connect));
     let client = Client::from_channel(channel, None).await.unwrap();
     let trouble = EtcdConnection { client, limit, user: None }.status().await.unwrap_err();
-    assert_eq!((trouble.cause, trouble.kind), (UnknownReadingCause::Blind, ErrorKind::Unavailable));
+    assert_eq!(
+        (trouble.cause, trouble.kind),
+        (UnknownReadingCause::LocalFault, ErrorKind::Unavailable)
+    );
     assert!(trouble.detail.contains("cannot reach the pod through Kubernetes"), "{trouble:?}");
 }

@@ -439,7 +439,7 @@ async fn read_and_role_findings(cluster: &Cluster) -> Vec<Finding> {
     let read = Ok(format!("linearizable read succeeded at revision {revision}"));
     vec![
         Finding::new(Capability::Read, &cluster.name, read),
-        Finding::new(Capability::Rights, &cluster.name, may),
+        Finding::new(Capability::Permissions, &cluster.name, may),
     ]
 }
 

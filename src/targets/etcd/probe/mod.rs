@@ -284,7 +284,7 @@ fn is_reachable(host: &HostName, members: &EvidenceByMember) -> bool {
         process.value().is_some()
             || matches!(
                 process.cause(),
-                Some(UnknownReadingCause::Unearned | UnknownReadingCause::Conflicting)
+                Some(UnknownReadingCause::UntrustedSource | UnknownReadingCause::Conflicting)
             )
     };
     asked.clone().any(|member| answered(&member.process)) || asked.next().is_none()
@@ -491,7 +491,7 @@ impl MemberProbeContext<'_> {
         }
         if let Some(detail) = wrong {
             let cause = if pid.is_some() {
-                UnknownReadingCause::Unearned
+                UnknownReadingCause::UntrustedSource
             } else {
                 UnknownReadingCause::Conflicting
             };

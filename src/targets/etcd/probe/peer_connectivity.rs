@@ -257,7 +257,7 @@ async fn probe_peer_member(
 ) -> (MemberName, PeerConnectResult) {
     let way = match (probe_peer_url(told.unwrap_or(&other.peer), config).await, told) {
         (PeerConnectResult::Distrusts(CertificateRejection::Address), None) => {
-            PeerConnectResult::Untold(format!(
+            PeerConnectResult::Unchecked(format!(
                 "the certificate is not valid for {}, and the URL that peers use for the member is unknown",
                 other.peer
             ))
@@ -270,7 +270,7 @@ async fn probe_peer_member(
 /// Tests the connection to a peer port through DNS, TCP and TLS, up to an answer from etcd.
 async fn probe_peer_url(url: &str, config: &Result<ClientConfig, String>) -> PeerConnectResult {
     let Ok(url) = reqwest::Url::parse(url) else {
-        return PeerConnectResult::Untold(format!("{url} is not a URL"));
+        return PeerConnectResult::Unchecked(format!("{url} is not a URL"));
     };
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let at = (host, url.port_or_known_default().unwrap_or_default());
@@ -292,18 +292,20 @@ async fn probe_peer_url(url: &str, config: &Result<ClientConfig, String>) -> Pee
     if url.scheme() != "https" {
         return match request_version(tcp).await {
             VersionReplyKind::Etcd => open,
-            VersionReplyKind::Nothing => PeerConnectResult::Closed(PeerConnectFailure::Silent),
+            VersionReplyKind::Nothing => {
+                PeerConnectResult::Closed(PeerConnectFailure::Unresponsive)
+            }
             // A port that expects TLS also answers plain HTTP with an error, or closes the connection.
             VersionReplyKind::Other | VersionReplyKind::Farewell => {
-                PeerConnectResult::Closed(PeerConnectFailure::Foreign)
+                PeerConnectResult::Closed(PeerConnectFailure::WrongProtocol)
             }
         };
     }
     match (config, ServerName::try_from(host.to_owned())) {
         (Ok(config), Ok(name)) => probe_tls_handshake(tcp, name, config).await.unwrap_or(open),
-        (Err(why), _) => PeerConnectResult::Untold(why.clone()),
+        (Err(why), _) => PeerConnectResult::Unchecked(why.clone()),
         (_, Err(_)) => {
-            PeerConnectResult::Untold(format!("{host} is not a valid name for a certificate"))
+            PeerConnectResult::Unchecked(format!("{host} is not a valid name for a certificate"))
         }
     }
 }
@@ -326,22 +328,26 @@ async fn probe_tls_handshake(
     let mut stream = match timeout(REQUEST_TIMEOUT, shaking).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Some(classify_handshake_error(&error)),
-        Err(_) => return Some(PeerConnectResult::Closed(PeerConnectFailure::Silent)),
+        Err(_) => return Some(PeerConnectResult::Closed(PeerConnectFailure::Unresponsive)),
     };
     // Under TLS 1.3 a rejection arrives after the handshake, and is lost if the client has already written.
     if let Ok(Err(error)) = timeout(TLS_REJECTION_WAIT, stream.read_u8()).await {
         return Some(match find_tls_error(&error) {
             Some(rustls::Error::AlertReceived(alert)) => classify_tls_alert(*alert),
-            Some(_) | None => PeerConnectResult::Refused(CertificateRejection::Unsaid),
+            Some(_) | None => PeerConnectResult::Refused(CertificateRejection::Unspecified),
         });
     }
     match request_version(stream).await {
         VersionReplyKind::Etcd => None,
-        VersionReplyKind::Nothing => Some(PeerConnectResult::Closed(PeerConnectFailure::Silent)),
-        VersionReplyKind::Farewell => {
-            Some(PeerConnectResult::Refused(CertificateRejection::Unsaid))
+        VersionReplyKind::Nothing => {
+            Some(PeerConnectResult::Closed(PeerConnectFailure::Unresponsive))
         }
-        VersionReplyKind::Other => Some(PeerConnectResult::Closed(PeerConnectFailure::Foreign)),
+        VersionReplyKind::Farewell => {
+            Some(PeerConnectResult::Refused(CertificateRejection::Unspecified))
+        }
+        VersionReplyKind::Other => {
+            Some(PeerConnectResult::Closed(PeerConnectFailure::WrongProtocol))
+        }
     }
 }
 
@@ -351,21 +357,21 @@ fn classify_handshake_error(error: &io::Error) -> PeerConnectResult {
     };
     let untold = || {
         let cause = crate::net::http::ETCD_MEMBER_PEER.explain(&error.to_string());
-        PeerConnectResult::Untold(format!("quorate's TLS handshake failed: {cause}"))
+        PeerConnectResult::Unchecked(format!("quorate's TLS handshake failed: {cause}"))
     };
     match find_tls_error(error) {
         Some(rustls::Error::AlertReceived(alert)) => classify_tls_alert(*alert),
         Some(rustls::Error::InvalidMessage(_)) => {
-            PeerConnectResult::Closed(PeerConnectFailure::Foreign)
+            PeerConnectResult::Closed(PeerConnectFailure::WrongProtocol)
         }
         Some(rustls::Error::InvalidCertificate(why)) => PeerConnectResult::Distrusts(match why {
             CertificateError::Expired => CertificateRejection::Expired(None),
             CertificateError::ExpiredContext { not_after, .. } => {
                 CertificateRejection::Expired(at(*not_after))
             }
-            CertificateError::NotValidYet => CertificateRejection::NotYet(None),
+            CertificateError::NotValidYet => CertificateRejection::NotYetValid(None),
             CertificateError::NotValidYetContext { not_before, .. } => {
-                CertificateRejection::NotYet(at(*not_before))
+                CertificateRejection::NotYetValid(at(*not_before))
             }
             CertificateError::UnknownIssuer => CertificateRejection::Issuer,
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
@@ -376,7 +382,7 @@ fn classify_handshake_error(error: &io::Error) -> PeerConnectResult {
             _ => return untold(),
         }),
         Some(_) => untold(),
-        None => PeerConnectResult::Closed(PeerConnectFailure::Silent),
+        None => PeerConnectResult::Closed(PeerConnectFailure::Unresponsive),
     }
 }
 
@@ -388,10 +394,10 @@ fn classify_tls_alert(alert: AlertDescription) -> PeerConnectResult {
         AlertDescription::UnknownCA => PeerConnectResult::Refused(CertificateRejection::Issuer),
         AlertDescription::ProtocolVersion
         | AlertDescription::HandshakeFailure
-        | AlertDescription::InsufficientSecurity => PeerConnectResult::Untold(format!(
+        | AlertDescription::InsufficientSecurity => PeerConnectResult::Unchecked(format!(
             "quorate and etcd have no TLS version or cipher suite in common ({alert:?})"
         )),
-        _ => PeerConnectResult::Refused(CertificateRejection::Unsaid),
+        _ => PeerConnectResult::Refused(CertificateRejection::Unspecified),
     }
 }
 

@@ -119,17 +119,17 @@ fn resolve_existing_ancestor(path: &Path) -> (PathBuf, PathBuf) {
 /// other types, the UUID is read from the device. If that fails, the identity is valid only until the next boot.
 fn identify_file_system(mount: &MountInfoEntry, fsid: u64) -> FileSystemId {
     if mount.kind.starts_with("ext") {
-        return FileSystemId::Lasting(ext_file_system_id(fsid));
+        return FileSystemId::Persistent(ext_file_system_id(fsid));
     }
     let device = Some(&mount.source).filter(|source| source.starts_with("/dev"));
     if let Some(DeviceContent::FileSystem(name)) =
         device.and_then(|device| read_device_content(device))
     {
-        return FileSystemId::Lasting(name);
+        return FileSystemId::Persistent(name);
     }
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let (kind, source) = (&mount.kind, mount.source.display());
-    FileSystemId::Passing(format!("{kind} {source} {fsid:x}, boot {}", boot.trim()))
+    FileSystemId::Transient(format!("{kind} {source} {fsid:x}, boot {}", boot.trim()))
 }
 
 fn ext_file_system_id(folded: u64) -> String {
@@ -164,8 +164,8 @@ fn file_system_id_via_mount(number: &str, mounts: &[MountInfoEntry]) -> Option<S
     let mount = mounts.iter().find(|mount| mount.device == number)?;
     let stat = rustix::fs::statvfs(&mount.point).ok()?;
     match identify_file_system(mount, stat.f_fsid) {
-        FileSystemId::Lasting(name) => Some(name),
-        FileSystemId::Passing(_) => None,
+        FileSystemId::Persistent(name) => Some(name),
+        FileSystemId::Transient(_) => None,
     }
 }
 
@@ -252,7 +252,7 @@ mod tests {
         // `/proc` is a different file system.
         let two = volumes_holding(&[&home, Path::new("/proc/nothing")]).unwrap();
         assert_eq!((two.len(), two[1].mount.as_str()), (2, "/proc"));
-        assert!(matches!(two[1].file_system, FileSystemId::Passing(_)));
+        assert!(matches!(two[1].file_system, FileSystemId::Transient(_)));
         // Symlinks are followed, even if the rest of the path does not exist.
         std::os::unix::fs::symlink("/proc/self", dir.path().join("link")).unwrap();
         assert_eq!(volumes_holding(&[&dir.path().join("link/member")]).unwrap()[0].mount, "/proc");

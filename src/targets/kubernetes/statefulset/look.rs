@@ -101,7 +101,7 @@ pub(crate) async fn merge_pod_readings(
                 if shown.is_none() && readings.client.value().is_some() =>
             {
                 readings.process.answer = unknown_answer(
-                    UnknownReadingCause::Unearned,
+                    UnknownReadingCause::UntrustedSource,
                     "the kubelet has not yet reported the container as running",
                 );
             }
@@ -155,7 +155,10 @@ fn process_from_status(status: &Json, now: Time) -> ReadingValue<Option<Process>
     if last.is_some_and(|(from, until)| until.since(from) < CRASH_LOOP_THRESHOLD)
         && now.since(started) < CRASH_LOOP_THRESHOLD
     {
-        return unknown_answer(UnknownReadingCause::Unearned, "the container is crash-looping");
+        return unknown_answer(
+            UnknownReadingCause::UntrustedSource,
+            "the container is crash-looping",
+        );
     }
     // Kubernetes reports no PID. A hash of the container ID distinguishes one start from another just as well.
     let id = Sha256::digest(status["containerID"].to_string());

@@ -164,7 +164,7 @@ fn choose_target(
         judge_up(&own, now)?
     } else {
         let detail = format!("Prometheus cannot scrape {instance}. {SCRAPE_FAILURE_ADVICE}");
-        Err(RequestFailure::new(UnknownReadingCause::Unearned, detail))
+        Err(RequestFailure::new(UnknownReadingCause::UntrustedSource, detail))
     };
     Some(ScrapeTarget { instances: vec![instance.to_owned()], up })
 }
@@ -230,7 +230,10 @@ mod tests {
         };
         assert_eq!(reading(&[series("a", "p0", "1"), series("gone", "p0", "1")]), Some(Ok(false)));
         assert_eq!(reading(&[series("a", "p9", "1")]), None, "another pod has the address now");
-        assert_eq!(reading(&[series("a", "p0", "0")]), Some(Err(UnknownReadingCause::Unearned)));
+        assert_eq!(
+            reading(&[series("a", "p0", "0")]),
+            Some(Err(UnknownReadingCause::UntrustedSource))
+        );
         assert_eq!(
             reading(&[series("a", "p0", "1"), series("b", "p1", "1")]),
             Some(Err(UnknownReadingCause::Unsupported))

@@ -153,7 +153,7 @@ async fn unresolved_name_is_a_local_fault() {
         with_failure_diagnosis::<()>(None, url, Duration::from_secs(1), async { Err(silence) })
     };
     let unknown = ask("http://m1.invalid:2379").await.unwrap_err();
-    assert_eq!(unknown.cause, UnknownReadingCause::Blind);
+    assert_eq!(unknown.cause, UnknownReadingCause::LocalFault);
     assert!(unknown.detail.contains("m1.invalid does not resolve"), "{}", unknown.detail);
     assert_eq!(ask("http://127.0.0.1:1").await.unwrap_err().cause, UnknownReadingCause::Timeout);
     assert_eq!(ask("http://localhost:1").await.unwrap_err().cause, UnknownReadingCause::Timeout);

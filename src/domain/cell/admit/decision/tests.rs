@@ -26,7 +26,7 @@ const NOW: Time = Time(10_000_000);
 fn passing_guards() -> Vec<Guard> {
     vec![
         Guard::Etcd(Ok(())),
-        Guard::LeftAlone(Ok(())),
+        Guard::NotExcluded(Ok(())),
         Guard::Unhealthy(Ok(())),
         Guard::ControlPlane(Ok(())),
         Guard::Voter(Ok(())),
@@ -48,7 +48,7 @@ fn blocking_guards() -> Vec<(Guard, &'static str, Reason)> {
     let objects = || Err((crate::run::reasons::NodeObjection::Claimed, "no".to_owned()));
     vec![
         (Guard::Etcd(no()), "skip", Reason::Inhibited),
-        (Guard::LeftAlone(objects()), "skip", Reason::Maintenance),
+        (Guard::NotExcluded(objects()), "skip", Reason::Maintenance),
         (Guard::Unhealthy(no()), "ask", Reason::Budget),
         (Guard::ControlPlane(objects()), "ask", Reason::Budget),
         (Guard::Voter(objects()), "ask", Reason::Budget),
@@ -134,7 +134,7 @@ fn first_blocking_guard_gives_reason() {
     all.conflict = Some(Conflict { text: "a run works on it".into(), needs_operator: false });
     check_decision(&all, "skip", Some(Reason::Forming));
     all.ever_healthy = Some(true);
-    check_decision(&all, "skip", Some(Reason::Blind));
+    check_decision(&all, "skip", Some(Reason::Isolated));
     all.isolation = None;
     check_decision(&all, "skip", Some(Reason::Paused));
     all.paused = None;
@@ -195,7 +195,7 @@ fn applies_cooldown_backoff_and_attempt_limit() {
         "wait",
         Some(Reason::Backoff),
     );
-    let three = [(Outcome::Failed, 9000), (Outcome::Parked, 8000), (Outcome::Undone, 7000)];
+    let three = [(Outcome::Failed, 9000), (Outcome::Abandoned, 8000), (Outcome::Undone, 7000)];
     check_decision(
         &default_facts(&ledger_with_outcomes(&three)),
         "escalate",
@@ -310,7 +310,7 @@ fn limit_message_names_end_and_setting() {
         (Outcome::Failed, 90_000),
         (Outcome::Failed, 9000),
         (Outcome::Cancelled, 8500),
-        (Outcome::Parked, 8000),
+        (Outcome::Abandoned, 8000),
         (Outcome::Undone, 7000),
     ];
     let tried = ledger_with_outcomes(&tried);

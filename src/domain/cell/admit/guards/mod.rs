@@ -258,7 +258,7 @@ pub(in crate::cell) enum LossEstimateSource {
     Chosen(Option<Box<Loss>>),
     /// No survivor is chosen yet, so the loss is estimated from the probe. If a member must be stopped to read its
     /// revision, the loss budget is not checked until the `approve` step.
-    FromLook,
+    FromProbe,
 }
 
 impl GuardInputs {
@@ -275,7 +275,7 @@ impl GuardInputs {
             harm: Harm::Some,
             needs_no_survivor: destroys == DestructionLevel::Data && needs_no_survivor(steps),
             approver_decides: true,
-            loss: LossEstimateSource::FromLook,
+            loss: LossEstimateSource::FromProbe,
             despite_pause: None,
             despite_maintenance: None,
             only_reads: false,
@@ -308,7 +308,7 @@ pub(in crate::cell) fn playbook_guards(
     let damaged = if may_replace_damaged { cell.damaged_members() } else { BTreeMap::new() };
     guards.push(permanence_guard(probe, guard_inputs, &damaged));
     if destroys_data && !guard_inputs.approver_decides {
-        guards.extend(cell.unverifiable_rebuild_risks(probe).map(Guard::Unseen));
+        guards.extend(cell.unverifiable_rebuild_risks(probe).map(Guard::UncheckableRisk));
         guards.extend(loss_budget_guard(cell, guard_inputs, probe));
         guards.push(Guard::LossOpen(cell.state.oldest_unacknowledged_loss().map(|loss| loss.id)));
         guards.push(Guard::DailyLimit(cell.state.last_automatic_destructive_run()));
@@ -363,7 +363,7 @@ fn tools_capability_guard(cell: &Cell, guard_inputs: &GuardInputs) -> Guard {
         // The tools were checked before the run started. The result is missing only because quorate has restarted
         // since.
         (None, LossEstimateSource::Chosen(_)) => Ok(()),
-        (None, LossEstimateSource::FromLook) => {
+        (None, LossEstimateSource::FromProbe) => {
             Err("The etcd tools have not been checked yet.".into())
         }
     })
@@ -432,7 +432,7 @@ fn loss_budget_guard(
 ) -> Option<Guard> {
     let loss = match &guard_inputs.loss {
         LossEstimateSource::Chosen(loss) => loss.as_deref(),
-        LossEstimateSource::FromLook => {
+        LossEstimateSource::FromProbe => {
             if voters(probe).any(|(_, m)| holds_data(m) && m.revision.is_none()) {
                 return None;
             }
@@ -502,7 +502,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
         run_subject.component_guards(cell, /* approver_decides */ true)
     };
     component_guards.retain(|guard| {
-        !(is_overridden(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_)))
+        !(is_overridden(Reason::Maintenance) && matches!(guard, Guard::NotExcluded(_)))
     });
     // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
     let only_reads = only_reads

@@ -33,15 +33,15 @@ pub(in crate::cell) fn node_repair_guards(
 ) -> Vec<Guard> {
     let node = cell.node(name);
     let mut guards =
-        vec![etcd_health_guard(cell), Guard::LeftAlone(node.map_or(Ok(()), check_not_excluded))];
+        vec![etcd_health_guard(cell), Guard::NotExcluded(node.map_or(Ok(()), check_not_excluded))];
     if !approver_decides {
         let is_claimed =
             |node: &&NodeState| !node.problems.is_empty() && node.is_claimed_by_others();
         let claimed_message = "The node is cordoned, or another controller is working on it.";
-        guards.extend(
-            node.filter(is_claimed)
-                .map(|_| Guard::LeftAlone(Err((NodeObjection::Claimed, claimed_message.into())))),
-        );
+        guards
+            .extend(node.filter(is_claimed).map(|_| {
+                Guard::NotExcluded(Err((NodeObjection::Claimed, claimed_message.into())))
+            }));
         let observation = cell.last_nodes_observation();
         guards.push(Guard::Unhealthy(check_unhealthy_limits(
             observation,

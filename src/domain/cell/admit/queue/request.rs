@@ -32,7 +32,7 @@ pub(in crate::cell) enum RepairPriority {
     /// A node or network repair.
     Nodes,
     /// A repair for a user-defined alert (a `host` or `custom` response).
-    Own,
+    UserDefined,
 }
 
 /// A run's request for locks and budget. It is unrelated to an approval request.
@@ -212,7 +212,7 @@ impl Cell {
             RepairComponent::Api if is_api_down() => RepairPriority::Outage,
             RepairComponent::Etcd | RepairComponent::Api => RepairPriority::ControlPlane,
             RepairComponent::Node | RepairComponent::Network => RepairPriority::Nodes,
-            RepairComponent::Host | RepairComponent::Custom => RepairPriority::Own,
+            RepairComponent::Host | RepairComponent::Custom => RepairPriority::UserDefined,
         }
     }
 

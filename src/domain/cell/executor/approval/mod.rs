@@ -91,7 +91,7 @@ impl RunExecutor<'_> {
                 true
             }
             ApprovalStatus::Asked => true,
-            ApprovalStatus::Later => false,
+            ApprovalStatus::NeedsProbe => false,
         }
     }
 
@@ -103,14 +103,14 @@ impl RunExecutor<'_> {
         show: &[ApprovalSection],
     ) -> ApprovalStatus {
         if self.awaits_previews(at) {
-            return ApprovalStatus::Later;
+            return ApprovalStatus::NeedsProbe;
         }
         let not_before = self.earliest_approval_probe_time(run, at);
         // An approval applies only to the request that it answered.
         let given_approval = run.approval.as_ref().filter(|_| step_made_last_request(run, at));
         let approved_digest = given_approval.map(|approval| approval.digest.as_str());
         let Some(probe) = self.probe_for_approval(run, at, not_before, approved_digest) else {
-            return ApprovalStatus::Later;
+            return ApprovalStatus::NeedsProbe;
         };
         let Some(probe) = probe else {
             let text = "The cluster could not be probed.";
@@ -142,7 +142,7 @@ impl RunExecutor<'_> {
             }
             Ok(Some(reasons)) => {
                 let Some(previewed) = self.preview_changes(run, at, &probe) else {
-                    return ApprovalStatus::Later;
+                    return ApprovalStatus::NeedsProbe;
                 };
                 self.request_approval(run, at, (&probe, show), reasons, previewed);
             }
@@ -530,7 +530,7 @@ pub(super) enum ApprovalStatus {
     /// An approval request or a failure was recorded.
     Asked,
     /// A fresh probe is needed first.
-    Later,
+    NeedsProbe,
 }
 
 /// Whether the executor must check for approval before this action, although the playbook has no `approve` step there.

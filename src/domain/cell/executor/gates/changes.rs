@@ -86,7 +86,7 @@ impl StepGates<'_, '_> {
         }
         match self.executor.request_or_check_approval(run, at, &ApprovalSection::ALL) {
             ApprovalStatus::Given { .. } => Ok(()),
-            ApprovalStatus::Later => Err(GateBlocked::Waiting),
+            ApprovalStatus::NeedsProbe => Err(GateBlocked::Waiting),
             ApprovalStatus::Asked => {
                 self.drop_prepared_call();
                 Err(GateBlocked::Changed)

@@ -152,7 +152,7 @@ impl RunExecutor<'_> {
             // A reading of the data directory that is untrusted, for example because it shows another member's data,
             // still counts as conclusive here. The playbook reports that problem.
             let cause = probe.evidence.members.get(&member).and_then(|one| one.data.cause());
-            cause == Some(UnknownReadingCause::Unearned)
+            cause == Some(UnknownReadingCause::UntrustedSource)
                 || !probe.judgement.members.get(&member).is_some_and(is_inconclusive)
         };
         let ends_retries = |executor: &Self, probe: &Observation| {

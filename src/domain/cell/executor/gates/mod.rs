@@ -157,7 +157,7 @@ impl StepGates<'_, '_> {
         match self.executor.request_or_check_approval(run, at, &ApprovalSection::ALL) {
             ApprovalStatus::Given { .. } => Ok(()),
             ApprovalStatus::Asked => Err(GateBlocked::Changed),
-            ApprovalStatus::Later => Err(GateBlocked::Waiting),
+            ApprovalStatus::NeedsProbe => Err(GateBlocked::Waiting),
         }
     }
 }

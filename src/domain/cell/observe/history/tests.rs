@@ -155,8 +155,11 @@ fn accepted_history_pins_its_backup_until_30_days_after_the_acknowledgement() {
         attribution: attribution.clone(),
         are_others_off,
     };
-    let mut cell =
-        probe(&cell.step(&[Input::Ordered(7, accept)], at(25)).next, serving(160, None), 30);
+    let mut cell = probe(
+        &cell.step(&[Input::OperatorCommand(7, accept)], at(25)).next,
+        serving(160, None),
+        30,
+    );
     assert_eq!((signs(&cell), is_trusted(&cell), cell.state.losses.size()), (vec![], true, 1));
     let loss = cell.state.oldest_unacknowledged_loss().unwrap().clone();
     assert_eq!((loss.loss.lower, loss.is_from_rebuild()), (80, false));

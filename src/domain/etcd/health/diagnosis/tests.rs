@@ -133,7 +133,10 @@ fn reports_each_certificate_fault_once() {
             &["m2>m1"],
             &PeerConnectResult::Refused(CertificateRejection::Expired(None)),
         )
-        .set_connections(&["m3>m1"], &PeerConnectResult::Refused(CertificateRejection::Unsaid));
+        .set_connections(
+            &["m3>m1"],
+            &PeerConnectResult::Refused(CertificateRejection::Unspecified),
+        );
     let when = text::time(days_from_now(-1));
     fixture.check_first_line(true, &["of m2 and m3 expired", &when, "/tls/peer.crt on h-m2"]);
     assert!(!fixture.diagnosis_text().contains("Also"), "{}", fixture.diagnosis_text());
@@ -153,8 +156,10 @@ fn reports_each_certificate_fault_once() {
         &PeerConnectResult::Distrusts(CertificateRejection::Address),
     );
     fixture.check_first_line(false, &["peer certificate of m2 (", "does not include that address"]);
-    let fixture = healthy_reports()
-        .set_connections(&["m1>m2"], &PeerConnectResult::Refused(CertificateRejection::Unsaid));
+    let fixture = healthy_reports().set_connections(
+        &["m1>m2"],
+        &PeerConnectResult::Refused(CertificateRejection::Unspecified),
+    );
     fixture.check_first_line(false, &["of m1 is rejected by m2", "rejected connection"]);
 
     // Go also checks the validity period of the CA certificate.
@@ -214,7 +219,7 @@ fn reports_hung_and_slow_members() {
     let stopped =
         |host: &mut TimedHostReport| host.report.hang_cause = Some("it is stopped".into());
     let slow = |host: &mut TimedHostReport| host.report.write_ms = Some(1900);
-    let silent = PeerConnectResult::Closed(PeerConnectFailure::Silent);
+    let silent = PeerConnectResult::Closed(PeerConnectFailure::Unresponsive);
     let fixture = healthy_reports()
         .edit_report("m1", stopped)
         .edit_report("m2", slow)

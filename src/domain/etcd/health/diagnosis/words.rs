@@ -95,11 +95,11 @@ pub(super) fn describe_failed_connections(
         PeerConnectFailure::Unrouted => {
             "there is no route. Check `ip route` and `ip addr` on both hosts."
         }
-        PeerConnectFailure::Silent => {
+        PeerConnectFailure::Unresponsive => {
             "the connection is accepted, but there is no response. A proxy may be intercepting it, or the target host \
              may be overloaded. Check the load on that host."
         }
-        PeerConnectFailure::Foreign => {
+        PeerConnectFailure::WrongProtocol => {
             "the listener does not use the protocol of the peer URL. Compare http:// and https:// in \
              --listen-peer-urls and in the members' peer URLs."
         }

@@ -62,7 +62,7 @@ fn with_data_on_volume(
     attached: Option<&[&str]>,
 ) -> MemberReadingsBuilder {
     let mut data = readings.0.data.value().unwrap().clone();
-    let file_system = FileSystemId::Lasting(name.into());
+    let file_system = FileSystemId::Persistent(name.into());
     data.volumes = vec![Volume { mount: mount.into(), file_system }];
     data.attached_file_systems =
         attached.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
@@ -107,8 +107,8 @@ fn misconfigured_source_cannot_prove_loss() {
         Some(&never),
         &no_attestations(),
     );
-    assert_eq!(heard.members["m2"].process.cause(), Some(UnknownReadingCause::Unearned));
-    assert_eq!(heard.members["m2"].up.cause(), Some(UnknownReadingCause::Unearned));
+    assert_eq!(heard.members["m2"].process.cause(), Some(UnknownReadingCause::UntrustedSource));
+    assert_eq!(heard.members["m2"].up.cause(), Some(UnknownReadingCause::UntrustedSource));
 }
 
 /// A misconfigured source is trusted again once it is fixed. A report that a member or its data is present always
@@ -260,7 +260,7 @@ fn ignores_data_under_mount_point() {
     );
     let mut booted = with_data_on_volume(stopped_member(), volume, old, None);
     let mut found = booted.0.data.value().unwrap().clone();
-    found.volumes[0].file_system = FileSystemId::Passing("zfs, boot b".into());
+    found.volumes[0].file_system = FileSystemId::Transient("zfs, boot b".into());
     booted.0.data = known_reading(found);
     assert_eq!(
         data(booted),
@@ -275,7 +275,7 @@ fn ignores_data_under_mount_point() {
 fn reboot_invalidates_temporary_volume_id() {
     let passing = |mut readings: MemberReadingsBuilder, boot: &str| {
         let mut data = readings.0.data.value().unwrap().clone();
-        let file_system = FileSystemId::Passing(format!("overlay 7, boot {boot}"));
+        let file_system = FileSystemId::Transient(format!("overlay 7, boot {boot}"));
         data.volumes = vec![Volume { mount: "/".into(), file_system }];
         data.attached_file_systems = Some(Vec::new());
         readings.0.data = known_reading(data);
@@ -403,7 +403,7 @@ fn trust_binds_to_member_id() {
     let mut case = no_quorum_case(&stopped_member()).with_member("m2", serving_readings());
     case.evidence.quorum_read = Some(set.clone());
     let heard = discard_untrusted_readings(case.evidence, Some(&seen), &no_attestations());
-    assert_eq!(heard.members["m3"].process.cause(), Some(UnknownReadingCause::Unearned));
+    assert_eq!(heard.members["m3"].process.cause(), Some(UnknownReadingCause::UntrustedSource));
     let next =
         LastKnownState::from_quorum_read(Some(seen), set, RetainedReadings::default(), NOW, 0);
     assert_eq!(next.source_trust.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["m1", "m2"]);
@@ -436,13 +436,13 @@ fn different_machine_cannot_prove_loss() {
     let [m2, m3] = ["m2", "m3"].map(|name| &heard.members[name]);
     assert_eq!(
         (m2.process.cause(), m2.data.cause()),
-        (Some(UnknownReadingCause::Unearned), Some(UnknownReadingCause::Unearned))
+        (Some(UnknownReadingCause::UntrustedSource), Some(UnknownReadingCause::UntrustedSource))
     );
     assert_eq!((m3.process.cause(), m3.data.cause()), (None, None));
 
     // An attestation makes only the machine that it names trusted.
     let until = Time(NOW.0 + 1);
-    for (meant, cause) in [(7, None), (8, Some(UnknownReadingCause::Unearned))] {
+    for (meant, cause) in [(7, None), (8, Some(UnknownReadingCause::UntrustedSource))] {
         let mut case = on_machine(dead(), 7).with_attestation("m2", until);
         let attestation = case.attested.get_mut("m2").unwrap();
         attestation.new_machine = Some(Uuid::from_u128(meant));
@@ -489,7 +489,7 @@ fn hash_covers_only_probe_configuration() {
 }
 
 fn trusted_process_source(pid: u32, at: i64) -> MemberSourceTrust {
-    let process = Some(SourceTrust::Earned { reading: pid, since: Time(at) });
+    let process = Some(SourceTrust::Trusted { reading: pid, since: Time(at) });
     MemberSourceTrust { process, ..MemberSourceTrust::default() }
 }
 
@@ -500,7 +500,8 @@ fn trust_age_resets_on_change() {
     assert_eq!(stored, trusted_process_source(7, 10));
     stored.merge_later(trusted_process_source(8, 20));
     assert_eq!(stored, trusted_process_source(8, 10));
-    let wrong = |at| Some(SourceTrust::Wrong { report: "no process".into(), since: Time(at) });
+    let wrong =
+        |at| Some(SourceTrust::Misconfigured { report: "no process".into(), since: Time(at) });
     stored.merge_later(MemberSourceTrust { process: wrong(30), ..MemberSourceTrust::default() });
     stored.merge_later(MemberSourceTrust { process: wrong(40), ..MemberSourceTrust::default() });
     assert_eq!(stored.process, wrong(30));

@@ -27,13 +27,13 @@ fn three_member_case(
 
 fn apply_probe(row: LastKnownState, case: &VerdictCase) -> LastKnownState {
     let judgement = case.assess();
-    let probe = ProbeWithoutQuorum {
+    let probe = ProbeWithoutTrustedRead {
         evidence: &case.evidence,
         judgement: &judgement,
         quiesced: &case.quiesced,
         attested: &case.attested,
     };
-    row.update_without_quorum(probe)
+    row.update_without_trusted_read(probe)
 }
 
 /// The write cutoff after one probe.

@@ -46,7 +46,9 @@ fn unreachable_needs_second_source() {
         None,
     );
     check_alive(
-        unknown_member().with_client_error(UnknownReadingCause::Blind).with_prometheus_up(false),
+        unknown_member()
+            .with_client_error(UnknownReadingCause::LocalFault)
+            .with_prometheus_up(false),
         None,
     );
     check_alive(unknown_member().with_prometheus_up(true), None);

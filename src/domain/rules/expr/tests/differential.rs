@@ -221,7 +221,7 @@ fn eval_with_quorate(expr: &Expr, bindings: &FixedBindings) -> Option<String> {
     match expr.eval(bindings) {
         Ok(value) => value.to_text(),
         Err(EvalError::Unknown { .. } | EvalError::Error { .. } | EvalError::Reply { .. }) => None,
-        Err(EvalError::Spent) => panic!("{expr:?}: spent"),
+        Err(EvalError::CostLimitExceeded) => panic!("{expr:?}: spent"),
     }
 }
 

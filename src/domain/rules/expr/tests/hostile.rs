@@ -143,7 +143,7 @@ fn huge_result_exhausts_fuel() {
     // Empty strings do not count towards the size limit of a template.
     let source = "${[nodes.map(n, '')].map(row, nodes.map(n, row))}";
     let template = Template::compile(source, &schema()).unwrap();
-    assert_eq!(template.fill(&large_cluster_bindings()).err(), Some(EvalError::Spent));
+    assert_eq!(template.fill(&large_cluster_bindings()).err(), Some(EvalError::CostLimitExceeded));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn calls_pay_for_large_arguments() {
         "params.blanks.join() == ''",
     ] {
         let expr = Expr::compile(&format!("nodes.all(n, {body})"), &schema()).unwrap();
-        assert!(matches!(expr.eval(&bindings), Err(EvalError::Spent)), "{body}");
+        assert!(matches!(expr.eval(&bindings), Err(EvalError::CostLimitExceeded)), "{body}");
     }
 }
 

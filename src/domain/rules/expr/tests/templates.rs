@@ -129,5 +129,5 @@ fn template_expressions_share_fuel() {
     let one = "${size(nodes.filter(n, nodes[n].ready))} ";
     let filled = |times| Template::compile(&one.repeat(times), &schema()).unwrap().fill(&bindings);
     assert!(filled(1).is_ok());
-    assert_eq!(filled(200), Err(EvalError::Spent));
+    assert_eq!(filled(200), Err(EvalError::CostLimitExceeded));
 }

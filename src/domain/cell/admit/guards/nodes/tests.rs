@@ -111,7 +111,7 @@ impl NodeGuardFixture {
             nodes: NodesEvidence { nodes: Reading::known(nodes.collect(), NOW, 1), leases: None },
             hosts: [].into(),
         };
-        cell.step(&[Input::NodesLooked(Some(Box::new(result)))], NOW).next
+        cell.step(&[Input::NodesProbed(Some(Box::new(result)))], NOW).next
     }
 
     /// Checks which guards block a repair of this node, and their messages.
@@ -163,7 +163,7 @@ fn excluded_node_is_not_repaired() {
         let mut ward = NodeGuardFixture::new();
         ward.mark_not_ready(&["w1"]);
         change(ward.nodes.get_mut("w1").unwrap());
-        ward.check_blocking_guards("w1", &[("LeftAlone", told)]);
+        ward.check_blocking_guards("w1", &[("NotExcluded", told)]);
     }
 }
 
