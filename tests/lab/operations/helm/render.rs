@@ -247,7 +247,10 @@ fn own_settings_replace_the_defaults() {
     let values = json!({
         "image": {"tag": 20_270_101},
         "rules": {"text.yml": rule},
-        "cluster": {"kubernetes": {"nodes": {"transport": "ssh"}}},
+        "cluster": {"kubernetes": {"nodes": {
+            "transport": "ssh",
+            "power": {"nodes": {"n7": {"url": "https://10.0.9.7"}}},
+        }}},
         "config": {
             "tls": {"cert_file": "tls.crt", "key_file": "tls.key"},
             "api": {"tokens": [{"name": "ci", "role": "viewer", "file": "ci"}]},
