@@ -99,10 +99,6 @@ pub(crate) async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
             &format!("10.0.0.{number}:2380"),
             &format!("m{number}:2380"),
         );
-        for (before, after) in [("host: ", "}"), ("", ": {transport")] {
-            let [old, new] = ["h", "h-m"].map(|prefix| format!("{before}{prefix}{number}{after}"));
-            app.replace_in_file("clusters.d/c1.yaml", &old, &new);
-        }
     }
     let file = app.path("rules/responses/node-not-ready.yaml");
     let response = fs::read_to_string(&file).unwrap().replace("tolerance: 2m", "tolerance: 0s");

@@ -113,7 +113,7 @@ impl EtcdActionHarness {
         let restored = self.restore(member, snapshot);
         self.act_on_member("host.service.start", member, &[]);
         eventually(GENEROUS_TIMEOUT, "the restored member leads itself", || {
-            self.probe_cluster().voters.is_some()
+            self.probe_cluster().quorum_read.is_some()
         });
         restored
     }
@@ -299,7 +299,7 @@ fn membership_changes_target_rebuilt_cluster() {
         bench.etcd.status("m2").is_some_and(|status| status.leader.is_some())
     });
     eventually(GENEROUS_TIMEOUT, "two clusters name leaders", || {
-        bench.probe_cluster().voters.is_none()
+        bench.probe_cluster().quorum_read.is_none()
     });
     let compared = bench.try_action("etcd.compare", &[]).unwrap().output;
     let ids = compared.get("cluster_ids").and_then(Value::as_list).unwrap();
@@ -363,7 +363,7 @@ fn membership_changes_are_idempotent() {
     assert!(down.message.contains("m3 does not respond"), "{down}");
     bench.act_on_member("host.service.start", "m3", &[]);
     assert_eq!(again("etcd.member_promote", added.get("id").unwrap()), (true, false));
-    assert_eq!(bench.probe_cluster().voters.unwrap().voters().count(), 3);
+    assert_eq!(bench.probe_cluster().quorum_read.unwrap().voters().count(), 3);
 }
 
 /// Behind a load balancer, another member than the intended one can answer.
