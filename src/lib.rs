@@ -58,7 +58,7 @@
 //!   from `engine/shell`, or answers a [`domain::cell::effect::Effect`], which both `engine/effects` and
 //!   `sim/tests/lives/effects.rs` must perform.
 //! - **A new kind of system to repair:** add a `domain` module with its evidence and verdict, an implementation of
-//!   [`domain::cell::respond::fault::FaultDomain`], and a variant of [`domain::rules::response::RepairComponent`] that is listed
+//!   [`domain::cell::respond::fault::Component`], and a variant of [`domain::rules::response::RepairComponent`] that is listed
 //!   in its `ALL`. The compiler finds the matches to extend. Search for `RepairComponent::` to find rules that apply to
 //!   only one domain. New evidence needs an input and a method of [`targets::Target`], as in
 //!   `domain/cell/observe/nodes.rs`, a model in `sim/target.rs`, and variables in

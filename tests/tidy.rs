@@ -109,7 +109,7 @@ fn action_names_are_not_hardcoded() {
 }
 
 /// Only `domain/etcd` may interpret `Quorum` variants. Other code must call that module, directly or through the
-/// `FaultDomain` trait.
+/// `Component` trait.
 #[test]
 fn only_etcd_module_matches_verdicts() {
     let source = repo_root().join("src");

@@ -58,7 +58,7 @@ impl Condition {
         let is_probed = if inventory.has_etcd() {
             probe.is_some()
         } else {
-            cell.last_nodes_observation().is_some()
+            cell.last_kubernetes_observation().is_some()
         };
         let (level, title) = match worst {
             _ if cell.setup.is_removed_from_inventory => {

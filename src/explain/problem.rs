@@ -58,7 +58,7 @@ pub fn describe_run_target(cell: &Cell, run: &Run) -> String {
 
 fn describe_part(cell: &Cell, about: Option<RepairComponent>, node: Option<&str>) -> String {
     let cluster = cell.name();
-    let seen = cell.last_nodes_observation();
+    let seen = cell.last_kubernetes_observation();
     let nodes = seen.and_then(|seen| seen.nodes.as_ref());
     match (about, node) {
         (Some(RepairComponent::Node), Some(node)) if cell.is_node_deleted(node) => {
@@ -108,7 +108,7 @@ fn describe_part(cell: &Cell, about: Option<RepairComponent>, node: Option<&str>
 pub fn describe_etcd(cell: &Cell) -> String {
     let cluster = cell.name();
     if !cell.inventory().has_etcd() && !cell.setup.is_removed_from_inventory {
-        return match cell.last_nodes_observation() {
+        return match cell.last_kubernetes_observation() {
             _ if cell.inventory().kubernetes.is_none() => {
                 format!("{cluster} has no etcd or Kubernetes to probe.")
             }

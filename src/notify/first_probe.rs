@@ -42,6 +42,6 @@ fn is_probed(cell: &Cell) -> bool {
     let mut calling =
         cell.state.open_incidents().filter(|one| one.open_ask_or_escalation.is_some());
     (!inventory.has_etcd() || cell.last_observation().is_some() || cell.probes.last_error.is_some())
-        && (inventory.kubernetes.is_none() || cell.last_nodes_observation().is_some())
+        && (inventory.kubernetes.is_none() || cell.last_kubernetes_observation().is_some())
         && calling.all(|incident| cell.streaks_of(incident.id).first_sample.is_some())
 }

@@ -56,7 +56,7 @@ pub use self::{
     cleanup::leftovers::ManualWorkItem,
     observe::{
         instance::alerted_host,
-        nodes::{NodeProbeState, NodesObservation},
+        nodes::{KubernetesObservation, NodeProbeState},
     },
     respond::{outages::NodeGroup, variables::response_bindings},
     setup::{CellConfig, CommandRenderer},

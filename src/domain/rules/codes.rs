@@ -140,7 +140,7 @@ codes! {
     REPLICAS "Q440" Error "A setting cannot be used with `store.postgres`.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that does not exist.";
-    NOTHING_TO_PLAY "Q502" Error "A timeline entry does not have exactly one event, or an expectation tests nothing.";
+    INVALID_SCENARIO_ENTRY "Q502" Error "A timeline entry does not have exactly one event, or an expectation tests nothing.";
 }
 
 #[cfg(test)]

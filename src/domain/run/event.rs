@@ -42,7 +42,7 @@ use crate::{
 pub enum Outcome {
     /// All steps finished and the result was verified.
     Succeeded,
-    /// The run failed, and its rollback or cleanup is incomplete.
+    /// The run failed past its point of no return, or its rollback or cleanup is incomplete.
     Failed,
     /// The run failed before the point of no return and was fully rolled back.
     Undone,

@@ -530,7 +530,9 @@ const LOGGED_NODE_CHANGES_MAX: usize = 5;
 
 /// Logs changes in the verdicts of the API servers and nodes. After the first probe, only unhealthy ones are logged.
 fn log_node_verdicts(before: &Cell, after: &Cell) {
-    let (was, Some(is)) = (before.last_nodes_observation(), after.last_nodes_observation()) else {
+    let (was, Some(is)) =
+        (before.last_kubernetes_observation(), after.last_kubernetes_observation())
+    else {
         return;
     };
     if was.is_some_and(|was| was.at == is.at) {

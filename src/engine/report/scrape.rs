@@ -179,7 +179,7 @@ fn scrape_etcd(cell: &Cell, to: &mut Scrape) {
 }
 
 fn scrape_nodes(cell: &Cell, to: &mut Scrape) {
-    let Some(seen) = cell.last_nodes_observation() else { return };
+    let Some(seen) = cell.last_kubernetes_observation() else { return };
     let (cluster, verdict) = (cell.name(), seen.servers.verdict.label());
     to.cluster_verdict.set(labels!(cluster: cluster, subject: "api", verdict: verdict), true);
     for (verdict, count) in seen.nodes.iter().flat_map(Judgement::counts_by_verdict) {
@@ -196,7 +196,7 @@ fn scrape_nodes(cell: &Cell, to: &mut Scrape) {
 fn scrape_power(cell: &Cell, now: Time, to: &mut Scrape) {
     let of_members = cell.last_observation().into_iter().flat_map(|seen| &seen.evidence.hosts);
     let of_members = of_members.filter(|(_, host)| !host.reachable).map(|(name, _)| name);
-    let of_nodes = cell.last_nodes_observation().into_iter().flat_map(|seen| &seen.hosts);
+    let of_nodes = cell.last_kubernetes_observation().into_iter().flat_map(|seen| &seen.hosts);
     let of_nodes = of_nodes.filter(|(_, reading)| !reading.has_answered()).map(|(name, _)| name);
     let hosts: BTreeSet<_> = of_members.chain(of_nodes).collect();
     for (_, reading) in hosts.into_iter().filter_map(|host| cell.power_reading(host, now)) {
@@ -273,7 +273,7 @@ fn scrape_concurrency(cell: &Cell, now: Time, to: &mut Scrape) {
     let disruption = cell.disruption_status(now);
     to.disrupted_nodes.add(labels!(cluster: cluster), disruption.nodes.len());
     to.circuit_breaker_open.add(labels!(cluster: cluster), disruption.breaker.is_some());
-    if cell.last_nodes_observation().is_some_and(|seen| seen.nodes.is_some()) {
+    if cell.last_kubernetes_observation().is_some_and(|seen| seen.nodes.is_some()) {
         to.disruption_budget_nodes.add(labels!(cluster: cluster), disruption.limit);
     }
 }

@@ -346,7 +346,7 @@ impl ClusterView {
         };
         let stopped = state.why_stopped(cell.name());
         let seen = || describe_verdict(cell, judgement);
-        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let unmanaged = |why: &String| format!("quorate has stopped managing this cluster: {why}");
         Self {
             name: cell.name().clone(),
@@ -385,7 +385,7 @@ impl ClusterView {
             repairing: cell.active_repair_run().map(|run| run.id),
             kept_by: Vec::new(),
             open_loss: cell.state.oldest_unacknowledged_loss().map(|loss| loss.id),
-            api: cell.last_nodes_observation().map(ApiServersView::new),
+            api: cell.last_kubernetes_observation().map(ApiServersView::new),
             node_counts: nodes.map_or_default(nodes::count_by_verdict),
             nodes_reason: nodes
                 .and_then(|nodes| nodes.read_error.as_deref().or(nodes.shared_cause.as_deref()))
@@ -430,7 +430,7 @@ impl ClusterView {
             view.free_bytes =
                 hosts.filter_map(|(name, host)| Some((name.clone(), host.free_bytes?))).collect();
         }
-        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         view.nodes = nodes.map_or_default(NodeView::all);
         for node in view.nodes.values_mut() {
             node.power = node.host.as_ref().and_then(|host| PowerView::of_host(cell, host, now));

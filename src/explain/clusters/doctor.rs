@@ -92,7 +92,7 @@ impl DoctorWarningView {
     /// The warnings about a cluster that a server watches.
     pub fn for_cell(cell: &Cell) -> Vec<Self> {
         let (cluster, rules) = (cell.inventory(), (&*cell.setup.rules, &cell.setup.catalogue));
-        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let selectors = cluster.policy.iter().filter_map(|entry| entry.nodes.as_ref());
         let unmatched = selectors.filter(|it| {
             nodes.is_some_and(|all| {

@@ -11,7 +11,7 @@ use quorate_domain::{
         id::{HostName, NodeName},
         time::Time,
     },
-    cell::NodesObservation,
+    cell::KubernetesObservation,
     node::verdict::{Judgement, NodeState, NodeVerdict},
 };
 
@@ -97,7 +97,7 @@ pub struct NodeProblemView {
 
 impl ApiServersView {
     /// Builds the view from the latest Kubernetes probe.
-    pub fn new(seen: &NodesObservation) -> Self {
+    pub fn new(seen: &KubernetesObservation) -> Self {
         let servers = seen.servers.servers.iter().map(|server| ApiEndpointView {
             host: server.host.clone(),
             ready: server.status.is_ready(),

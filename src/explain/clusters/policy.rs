@@ -86,7 +86,7 @@ impl PolicyView {
     }
 
     pub fn for_cell(cell: &Cell) -> Self {
-        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         Self::new(cell.inventory(), &cell.setup.rules, &cell.setup.catalogue, nodes)
     }
 

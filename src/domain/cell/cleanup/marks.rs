@@ -84,7 +84,7 @@ impl Cell {
             steps_in_doubt.filter_map(|(path, _)| run.plan.step(path)).collect();
         let pending_cleanup = parking::pending_cleanup_entries(run);
         let is_api_unresponsive =
-            self.last_nodes_observation().is_some_and(|seen| !seen.servers.is_answering());
+            self.last_kubernetes_observation().is_some_and(|seen| !seen.servers.is_answering());
         let is_stuck = !steps_in_doubt.is_empty()
             || run
                 .cleanup_entries
@@ -161,7 +161,7 @@ impl RunCleaner<'_> {
         let is_api_answering = self
             .draft
             .cell
-            .last_nodes_observation()
+            .last_kubernetes_observation()
             .is_some_and(|seen| seen.servers.is_answering());
         if (is_api_answering || !calls.iter().all(needs_api))
             && self.draft.cell.probes.runs_removing_marks.insert(follow_up.run)

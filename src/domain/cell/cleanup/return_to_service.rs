@@ -186,7 +186,7 @@ impl RunCleaner<'_> {
     /// operator is never taken for the run's.
     pub(super) fn advance_return_to_service(&mut self, follow_up: FollowUp) {
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        let is_node_probe_current = cell.last_nodes_observation().is_some_and(|probe| {
+        let is_node_probe_current = cell.last_kubernetes_observation().is_some_and(|probe| {
             probe.began >= follow_up.from.after(WATCH_DELAY_MAX)
                 && probe.nodes.as_ref().is_some_and(|nodes| nodes.read_error.is_none())
         });

@@ -50,7 +50,7 @@ impl Cell {
             ));
         }
         let host = state.host.as_ref();
-        let reading = host.and_then(|host| self.last_nodes_observation()?.hosts.get(host));
+        let reading = host.and_then(|host| self.last_kubernetes_observation()?.hosts.get(host));
         let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
         let sign_of_life = if !state.is_kubelet_unresponsive() {
             "its kubelet still reports"

@@ -362,7 +362,7 @@ impl RunExecutor<'_> {
         let is_api_down = self
             .draft
             .cell
-            .last_nodes_observation()
+            .last_kubernetes_observation()
             .is_some_and(|seen| seen.servers.verdict == ApiServerVerdict::Down);
         if self.draft.cell.last_observation().is_some_and(|probe| probe.judgement.lacks_quorum())
             || ((is_api_down || self.draft.cell.write_refusal_reason().is_some())

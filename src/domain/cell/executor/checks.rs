@@ -118,8 +118,10 @@ impl RunExecutor<'_> {
                 cluster: cell.inventory(),
                 subject,
                 probe: evaluation.probe.as_ref().map(Option::as_deref),
-                nodes: evaluation.has_nodes.then(|| cell.last_nodes_observation()?.nodes.as_ref()),
-                servers: cell.last_nodes_observation().map(|seen| &seen.servers),
+                nodes: evaluation
+                    .has_nodes
+                    .then(|| cell.last_kubernetes_observation()?.nodes.as_ref()),
+                servers: cell.last_kubernetes_observation().map(|seen| &seen.servers),
                 machines: cell.machines(),
                 readings: &evaluation.readings,
             });

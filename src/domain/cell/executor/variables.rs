@@ -9,7 +9,7 @@ use super::{
 use crate::{
     base::time::Time,
     cell::{
-        CellDraft, NodesObservation,
+        CellDraft, KubernetesObservation,
         effect::{Effect, ProbePace},
         input::RunProbeResult,
         respond::variables::{
@@ -177,14 +177,14 @@ impl RunExecutor<'_> {
     pub(super) fn ensure_nodes_probed_since(&mut self, not_before: Time) -> Option<()> {
         let (now, readings_valid_from) = (self.draft.now, self.work.readings_valid_from);
         // A probe that has just arrived is as fresh as possible.
-        let is_fresh = |seen: &NodesObservation| {
+        let is_fresh = |seen: &KubernetesObservation| {
             seen.began >= not_before || (seen.at == now && seen.began >= readings_valid_from)
         };
         let has_old_host_reading = self.active_run().is_some_and(|run| {
             run.plan.locked_hosts().any(|host| self.draft.cell.is_host_reading_carried_over(host))
         });
         if self.draft.cell.inventory().kubernetes.is_none()
-            || (self.draft.cell.last_nodes_observation().is_some_and(is_fresh)
+            || (self.draft.cell.last_kubernetes_observation().is_some_and(is_fresh)
                 && !has_old_host_reading)
         {
             return Some(());

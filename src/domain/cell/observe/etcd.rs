@@ -388,7 +388,8 @@ impl Observer<'_> {
     pub(in crate::cell) fn assess_evidence(&self, mut evidence: EtcdEvidence) -> Observation {
         let (cell, inventory) = (&self.draft.cell, self.draft.cell.inventory());
         let has_answered = || {
-            let has_api = cell.last_nodes_observation().is_some_and(|it| it.servers.is_answering());
+            let has_api =
+                cell.last_kubernetes_observation().is_some_and(|it| it.servers.is_answering());
             isolation::has_etcd_answered(&evidence) || (!inventory.has_etcd() && has_api)
         };
         let answering_targets = (isolation::is_only_monitoring_silent(&evidence, inventory)

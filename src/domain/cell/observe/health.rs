@@ -84,7 +84,7 @@ impl Cell {
 
     /// The changes in the nodes' health. An excluded node keeps its recorded state.
     fn node_health_changes(&self) -> Vec<ComponentHealthChange> {
-        let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let seen = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let Some(seen) = seen.filter(|nodes| nodes.read_error.is_none()) else { return Vec::new() };
         let is_new = |(name, state): &(&NodeName, &NodeState)| {
             let recorded = self.state.health.get(&ClusterComponent::Node((*name).clone()));

@@ -37,7 +37,7 @@ impl Observer<'_> {
     ) -> HostReadings {
         let cell = &self.draft.cell;
         let mut times: BTreeMap<_, _> = readings.keys().map(|host| (host.clone(), began)).collect();
-        let before = cell.last_nodes_observation().map(|seen| &seen.hosts);
+        let before = cell.last_kubernetes_observation().map(|seen| &seen.hosts);
         for host in cell.hosts_taking_turns() {
             let at = cell.probes.nodes.hosts_probed_at.get(&host).copied();
             let at = at.filter(|at| {
@@ -79,7 +79,7 @@ impl Cell {
     /// Whether the last probe kept this host's reading from an earlier one.
     pub(in crate::cell) fn is_host_reading_carried_over(&self, host: &HostName) -> bool {
         let at = self.probes.nodes.hosts_probed_at.get(host);
-        at.zip(self.last_nodes_observation()).is_some_and(|(at, seen)| *at < seen.began)
+        at.zip(self.last_kubernetes_observation()).is_some_and(|(at, seen)| *at < seen.began)
     }
 
     /// The hosts that take turns: those of node incidents, of nodes that are down, and of all open runs.
@@ -101,7 +101,7 @@ impl Cell {
     /// The nodes that are down, unless someone else has taken them out of service. They need advice even without an
     /// incident.
     pub(super) fn down_nodes(&self) -> impl Iterator<Item = (&NodeName, &NodeState)> {
-        let all = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let all = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         all.into_iter().flat_map(|all| &all.nodes).filter(|(name, state)| match state.verdict {
             NodeVerdict::NotReady | NodeVerdict::Unreachable => true,
             NodeVerdict::Excluded => self.state.disruptions.nodes.contains_key(*name),

@@ -23,7 +23,7 @@ impl Cell {
             address.eq_ignore_ascii_case(wanted) || (ip.is_some() && address.parse().ok() == ip)
         };
         let listed = hosts.iter().filter(|(_, host)| host.address.as_deref().is_some_and(matches));
-        let nodes = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let of_nodes = nodes
             .into_iter()
             .flat_map(|nodes| nodes.nodes.values())

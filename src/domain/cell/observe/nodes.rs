@@ -42,7 +42,7 @@ const SLOW_PROBE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The last probe of the API servers and nodes, with its verdicts.
 #[derive(Debug)]
-pub struct NodesObservation {
+pub struct KubernetesObservation {
     /// When the probe began.
     pub began: Time,
     /// When the probe finished.
@@ -57,7 +57,7 @@ pub struct NodesObservation {
     values: OnceLock<BTreeMap<String, Value>>,
 }
 
-impl NodesObservation {
+impl KubernetesObservation {
     /// `api` and `nodes`, as expressions see them.
     pub fn expression_values(&self) -> &BTreeMap<String, Value> {
         self.values.get_or_init(|| {
@@ -73,7 +73,7 @@ impl NodesObservation {
 #[derive(Clone, Debug, Default)]
 pub struct NodeProbeState {
     /// The last probe.
-    pub observation: Option<Arc<NodesObservation>>,
+    pub observation: Option<Arc<KubernetesObservation>>,
     /// The nodes as they were last read.
     known: Option<Nodes>,
     heartbeats: Arc<Heartbeats>,
@@ -106,14 +106,14 @@ impl Cell {
     }
 
     /// What was last seen of the API servers and nodes.
-    pub fn last_nodes_observation(&self) -> Option<&NodesObservation> {
+    pub fn last_kubernetes_observation(&self) -> Option<&KubernetesObservation> {
         self.probes.nodes.observation.as_deref()
     }
 
     /// Explains that a plan's node was deleted or replaced. `None` if it was not, or if that is unknown.
     pub(in crate::cell) fn node_replaced_reason(&self, plan: &Plan, name: &str) -> Option<String> {
         let nodes = self
-            .last_nodes_observation()?
+            .last_kubernetes_observation()?
             .nodes
             .as_ref()
             .filter(|nodes| nodes.read_error.is_none())?;
@@ -133,7 +133,7 @@ impl Cell {
 
     /// What was last seen of one node.
     pub fn node(&self, name: &str) -> Option<&NodeState> {
-        self.last_nodes_observation()?.nodes.as_ref()?.nodes.get(name)
+        self.last_kubernetes_observation()?.nodes.as_ref()?.nodes.get(name)
     }
 }
 
@@ -207,8 +207,14 @@ impl Observer<'_> {
         }
         let hosts =
             result.map_or_default(|result| self.merge_host_readings(result.hosts.clone(), began));
-        let seen =
-            NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
+        let seen = KubernetesObservation {
+            began,
+            at: now,
+            servers,
+            nodes,
+            hosts,
+            values: OnceLock::new(),
+        };
         let probes = &mut self.draft.cell.probes.nodes;
         probes.observation = Some(Arc::new(seen));
         if probes.due <= requested_at {

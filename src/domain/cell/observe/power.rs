@@ -74,7 +74,7 @@ impl Cell {
     pub(in crate::cell) fn machines(&self) -> Machines<'_> {
         Machines {
             cluster: self.inventory(),
-            nodes: self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref()),
+            nodes: self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref()),
             mappings: &self.state.power_mappings,
             disruptions: &self.state.disruptions,
             boot_risks: &self.state.boot_risks,
@@ -102,7 +102,7 @@ impl Cell {
 
     /// The hosts with power control that do not answer, those with the oldest reading first.
     fn hosts_needing_power_state(&self) -> Vec<HostName> {
-        let readings = self.last_nodes_observation().into_iter().flat_map(|seen| &seen.hosts);
+        let readings = self.last_kubernetes_observation().into_iter().flat_map(|seen| &seen.hosts);
         let of_nodes = readings.filter(|(_, one)| !one.has_answered()).map(|(host, _)| host);
         let mut hosts: Vec<_> = self.unreachable_member_hosts().chain(of_nodes).cloned().collect();
         hosts.sort();

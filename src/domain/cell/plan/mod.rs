@@ -30,7 +30,7 @@ impl Cell {
         if let Some(why) = why_unsuitable(playbook, self.inventory(), &self.setup.catalogue) {
             return Err(vec![format!("{} {why}", playbook.name)]);
         }
-        let nodes = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let mut plan = Plan::new(playbook, given, self.inventory(), nodes)?;
         self.escaping_for_playbook(playbook, &plan.params).mark_steps(&mut plan.steps);
         Ok(plan)

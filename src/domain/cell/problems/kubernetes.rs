@@ -12,7 +12,7 @@ use crate::{
 
 impl Cell {
     pub(super) fn add_kubernetes_problems(&self, now: Time, all: &mut Vec<Problem>) {
-        let Some(seen) = self.last_nodes_observation() else { return };
+        let Some(seen) = self.last_kubernetes_observation() else { return };
         let name = self.name();
         let read_error = seen
             .nodes

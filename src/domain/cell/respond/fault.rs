@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 
 use super::{
-    own_alerts::CustomAlertDomain,
+    own_alerts::CustomAlertComponent,
     variables::{add_etcd_variables, add_power_variables, response_bindings, subject_signals},
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         time::Time,
     },
     cell::{
-        Cell, NodesObservation,
+        Cell, KubernetesObservation,
         admit::{guard::Guard, guards::nodes},
     },
     etcd::probe::observation::Observation,
@@ -29,8 +29,8 @@ use crate::{
     },
 };
 
-/// Judges the subjects of one [`RepairComponent`] from the cell's last probe. It is unrelated to zones or racks.
-pub trait FaultDomain: Debug + Sync {
+/// Judges the subjects of one [`RepairComponent`] from the cell's last probe.
+pub trait Component: Debug + Sync {
     /// Whether the subject is healthy. `None` if unknown.
     fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool>;
 
@@ -84,13 +84,13 @@ pub trait FaultDomain: Debug + Sync {
 }
 
 /// The logic for the repair component that a response is about.
-pub fn component_for(about: RepairComponent) -> &'static dyn FaultDomain {
+pub fn component_for(about: RepairComponent) -> &'static dyn Component {
     match about {
-        RepairComponent::Etcd => &EtcdFaultDomain,
-        RepairComponent::Node => &NodeFaultDomain,
-        RepairComponent::Api => &ApiServerFaultDomain,
-        RepairComponent::Network => &NetworkFaultDomain,
-        RepairComponent::Host | RepairComponent::Custom => &CustomAlertDomain,
+        RepairComponent::Etcd => &EtcdComponent,
+        RepairComponent::Node => &NodeComponent,
+        RepairComponent::Api => &ApiServerComponent,
+        RepairComponent::Network => &NetworkComponent,
+        RepairComponent::Host | RepairComponent::Custom => &CustomAlertComponent,
     }
 }
 
@@ -170,9 +170,9 @@ impl Cell {
 
 /// A cluster's etcd.
 #[derive(Debug)]
-struct EtcdFaultDomain;
+struct EtcdComponent;
 
-impl FaultDomain for EtcdFaultDomain {
+impl Component for EtcdComponent {
     fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
         // A single healthy voter may be the whole cluster, or all that a failed rebuild or join has left. It counts as
         // healthy only if no other member is expected.
@@ -243,15 +243,15 @@ fn unprobed_verdict(cell: &Cell) -> (String, String) {
 
 /// One node of a cluster.
 #[derive(Debug)]
-struct NodeFaultDomain;
+struct NodeComponent;
 
-impl NodeFaultDomain {
+impl NodeComponent {
     fn subject_state<'c>(cell: &'c Cell, subject: &Subject) -> Option<&'c NodeState> {
         cell.node(subject.node()?)
     }
 }
 
-impl FaultDomain for NodeFaultDomain {
+impl Component for NodeComponent {
     fn is_healthy(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
         match Self::subject_state(cell, subject)?.verdict {
             node::NodeVerdict::Ready => Some(true),
@@ -270,7 +270,7 @@ impl FaultDomain for NodeFaultDomain {
         let Some(label) = response.subject.iter().find(|label| *label != "cluster") else {
             return Vec::new();
         };
-        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         let nodes = nodes.into_iter().flat_map(|nodes| &nodes.nodes);
         let unhealthy = nodes.filter(|(_, state)| {
             matches!(state.verdict, node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable)
@@ -310,7 +310,7 @@ impl FaultDomain for NodeFaultDomain {
     }
 
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
-        if cell.last_nodes_observation().is_none() {
+        if cell.last_kubernetes_observation().is_none() {
             return unprobed_verdict(cell);
         }
         let gone = || ("unknown".into(), "the cluster has no such node".into());
@@ -321,11 +321,11 @@ impl FaultDomain for NodeFaultDomain {
 
 /// The API servers of a cluster.
 #[derive(Debug)]
-struct ApiServerFaultDomain;
+struct ApiServerComponent;
 
-impl FaultDomain for ApiServerFaultDomain {
+impl Component for ApiServerComponent {
     fn is_healthy(&self, cell: &Cell, _: &Subject) -> Option<bool> {
-        match cell.last_nodes_observation()?.servers.verdict {
+        match cell.last_kubernetes_observation()?.servers.verdict {
             api_server::ApiServerVerdict::Up => Some(true),
             api_server::ApiServerVerdict::Degraded | api_server::ApiServerVerdict::Down => {
                 Some(false)
@@ -339,7 +339,7 @@ impl FaultDomain for ApiServerFaultDomain {
     }
 
     fn may_be_down(&self, cell: &Cell) -> bool {
-        cell.last_nodes_observation().is_none_or(|seen| !seen.servers.is_answering())
+        cell.last_kubernetes_observation().is_none_or(|seen| !seen.servers.is_answering())
     }
 
     /// An etcd probe never justifies removing an API server.
@@ -348,7 +348,7 @@ impl FaultDomain for ApiServerFaultDomain {
     }
 
     fn has_recovered(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
-        cell.last_nodes_observation()
+        cell.last_kubernetes_observation()
             .is_some_and(|seen| seen.servers.verdict == api_server::ApiServerVerdict::Up)
     }
 
@@ -361,7 +361,8 @@ impl FaultDomain for ApiServerFaultDomain {
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
-        let Some(NodesObservation { servers, nodes, .. }) = cell.last_nodes_observation() else {
+        let Some(KubernetesObservation { servers, nodes, .. }) = cell.last_kubernetes_observation()
+        else {
             return unprobed_verdict(cell);
         };
         let is_up = |current| {
@@ -390,15 +391,18 @@ impl FaultDomain for ApiServerFaultDomain {
 /// The network that a cluster's nodes share. It has no probe of its own. A response's `confirm` sets how many unready
 /// nodes indicate a fault.
 #[derive(Debug)]
-struct NetworkFaultDomain;
+struct NetworkComponent;
 
-impl NetworkFaultDomain {
+impl NetworkComponent {
     fn readable_node_judgement(cell: &Cell) -> Option<&node::Judgement> {
-        cell.last_nodes_observation()?.nodes.as_ref().filter(|nodes| nodes.read_error.is_none())
+        cell.last_kubernetes_observation()?
+            .nodes
+            .as_ref()
+            .filter(|nodes| nodes.read_error.is_none())
     }
 }
 
-impl FaultDomain for NetworkFaultDomain {
+impl Component for NetworkComponent {
     /// Healthy only if most nodes are ready. Unreachable and unknown nodes show neither a fault nor health.
     fn is_healthy(&self, cell: &Cell, _: &Subject) -> Option<bool> {
         let mut counts = Self::readable_node_judgement(cell)?.counts_by_verdict();
@@ -436,7 +440,9 @@ impl FaultDomain for NetworkFaultDomain {
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
         let Some(nodes) = Self::readable_node_judgement(cell) else {
             let unread = |_| ("unknown".into(), "the nodes cannot be read".into());
-            return cell.last_nodes_observation().map_or_else(|| unprobed_verdict(cell), unread);
+            return cell
+                .last_kubernetes_observation()
+                .map_or_else(|| unprobed_verdict(cell), unread);
         };
         let counts = nodes.counts_by_verdict();
         let mut unhealthy =

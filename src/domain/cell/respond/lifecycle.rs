@@ -28,7 +28,7 @@ use crate::{
 impl Cell {
     /// Whether the API server lists the cluster's nodes, and this one is not among them.
     pub fn is_node_deleted(&self, name: &str) -> bool {
-        let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let seen = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
         seen.is_some_and(|seen| seen.read_error.is_none() && !seen.nodes.contains_key(name))
     }
 }

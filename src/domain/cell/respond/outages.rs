@@ -132,7 +132,7 @@ impl Cell {
             }
             RepairComponent::Api => {
                 let servers = self
-                    .last_nodes_observation()
+                    .last_kubernetes_observation()
                     .into_iter()
                     .flat_map(|seen| &seen.servers.servers);
                 let is_failed = |one: &&ApiServerAssessment| {

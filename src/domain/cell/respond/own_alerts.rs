@@ -1,7 +1,7 @@
 //! The repair component of `host` and `custom` responses, whose only evidence is their alerts and queries.
 
 use super::{
-    fault::FaultDomain,
+    fault::Component,
     variables::{no_value_reason, response_bindings, subject_signals},
 };
 use crate::{
@@ -28,9 +28,9 @@ const SUMMARY_CHARS_MAX: usize = 200;
 
 /// A subject that the user's own alerts describe.
 #[derive(Debug)]
-pub(in crate::cell) struct CustomAlertDomain;
+pub(in crate::cell) struct CustomAlertComponent;
 
-impl FaultDomain for CustomAlertDomain {
+impl Component for CustomAlertComponent {
     /// No probe shows the health of a `host` or `custom` subject. [`Cell::is_response_subject_healthy`] uses its alerts
     /// instead.
     fn is_healthy(&self, _: &Cell, _: &Subject) -> Option<bool> {

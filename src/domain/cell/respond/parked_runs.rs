@@ -5,8 +5,8 @@
 //! run that parks again, was started manually or may have destroyed data is never ended automatically. The decision
 //! then names it and says how to end it.
 //!
-//! A run that is adding a member can neither continue nor roll back without a quorum, so it is abandoned without a
-//! rollback. Its member is masked or configured to join, and does not vote.
+//! A run that is adding a member can neither continue nor roll back without a quorum, so it is abandoned: a cleanup
+//! entry that fails does not park it again. Its member is masked or configured to join, and does not vote.
 
 use std::time::Duration;
 
@@ -206,7 +206,7 @@ impl IncidentHandler<'_> {
     }
 
     /// Ends a less important run once quorum has been lost for `MIN_QUORUM_LOSS_DURATION`. Does nothing during a pause
-    /// or maintenance window, when operators may be at work.
+    /// or maintenance window, when operators may be at work. Also tracks since when quorum is lost.
     fn end_run_blocking_quorum_repair(&mut self) {
         let Some(probe) = self.draft.cell.probes.observation.clone() else { return };
         if !probe.judgement.lacks_quorum() {
@@ -237,8 +237,9 @@ impl IncidentHandler<'_> {
             return;
         }
         let (id, undo) = (run.id, run.point_of_no_return.is_none());
-        let outcome = match (run.unwind.is_none() && may_roll_back_automatically(run), undo) {
-            (false, _) => Outcome::Abandoned, // Abandoned.
+        let can_unwind_normally = run.unwind.is_none() && may_roll_back_automatically(run);
+        let outcome = match (can_unwind_normally, undo) {
+            (false, _) => Outcome::Abandoned,
             (true, true) => Outcome::Cancelled,
             (true, false) => Outcome::Failed,
         };

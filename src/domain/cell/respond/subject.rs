@@ -8,7 +8,7 @@ use crate::{
     cell::{
         Cell,
         admit::{decision, guard::Guard},
-        respond::fault::{FaultDomain, component_for},
+        respond::fault::{Component, component_for},
     },
     incident::backoff::Subject,
     inventory::Mode,
@@ -44,7 +44,7 @@ impl<'c> RunSubject<'c> {
     }
 
     /// The logic for the subject's repair component.
-    pub(in crate::cell) fn component(&self) -> &'static dyn FaultDomain {
+    pub(in crate::cell) fn component(&self) -> &'static dyn Component {
         component_for(self.about)
     }
 

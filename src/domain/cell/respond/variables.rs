@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     base::time::Time,
-    cell::{Cell, NodesObservation, input::QueryResult},
+    cell::{Cell, KubernetesObservation, input::QueryResult},
     etcd::probe::observation::Observation,
     incident::{backoff::Subject, correlation::Signal},
     rules::{
@@ -98,15 +98,17 @@ pub(in crate::cell) fn add_etcd_variables(
 
 /// Adds the variables `api` and `nodes`, and the hosts' services, from the last node probe.
 pub(in crate::cell) fn add_node_variables(values: &mut BTreeMap<String, Value>, cell: &Cell) {
-    let hosts =
-        cell.last_nodes_observation().map(|seen| &seen.hosts).filter(|hosts| !hosts.is_empty());
+    let hosts = cell
+        .last_kubernetes_observation()
+        .map(|seen| &seen.hosts)
+        .filter(|hosts| !hosts.is_empty());
     if let Some(seen) = hosts {
         let hosts = bindings::hosts_with_services(values.get("hosts"), seen);
         values.insert("hosts".into(), hosts);
     }
-    let seen = cell.last_nodes_observation().map(NodesObservation::expression_values);
+    let seen = cell.last_kubernetes_observation().map(KubernetesObservation::expression_values);
     values.extend(seen.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone())));
-    if cell.last_nodes_observation().is_some() {
+    if cell.last_kubernetes_observation().is_some() {
         derived::add_to(values);
     }
 }

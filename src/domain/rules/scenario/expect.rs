@@ -59,7 +59,7 @@ pub(super) fn parse_expectations(
     if items.is_empty() {
         let message = "`expect` is empty, so the scenario tests nothing";
         sink.add_help(
-            &codes::NOTHING_TO_PLAY,
+            &codes::INVALID_SCENARIO_ENTRY,
             &node.span,
             message,
             "for example, add `{at: 5m, runs: 0}`",
@@ -90,7 +90,7 @@ fn parse_expectation(
     if facts.is_empty() && readings.is_empty() && sink.error_count() == errors_before {
         let (message, help) = ("this expectation is empty", "add `decision`, `run` or `state`");
         sink.add_help(
-            &codes::NOTHING_TO_PLAY,
+            &codes::INVALID_SCENARIO_ENTRY,
             &first_line_span(sink.text(), &node.span),
             message,
             help,
@@ -106,7 +106,7 @@ fn parse_expectation(
         let (message, help) =
             ("this is already true at the start, so `by` always passes", "use `at` instead");
         sink.add_help(
-            &codes::NOTHING_TO_PLAY,
+            &codes::INVALID_SCENARIO_ENTRY,
             &first_line_span(sink.text(), &node.span),
             message,
             help,
@@ -114,7 +114,7 @@ fn parse_expectation(
     } else if from < until && !facts.is_empty() && !readings.is_empty() {
         let message = "`state` and `metric` cannot be combined with other keys under `by`";
         sink.add_help(
-            &codes::NOTHING_TO_PLAY,
+            &codes::INVALID_SCENARIO_ENTRY,
             &first_line_span(sink.text(), &node.span),
             message,
             "split the expectation in two, or use `at`",
@@ -207,7 +207,12 @@ fn parse_step_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<St
     let names = read_string_list(node, sink)?;
     if names.is_empty() {
         let message = "an empty list of steps always matches";
-        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "name at least one step");
+        sink.add_help(
+            &codes::INVALID_SCENARIO_ENTRY,
+            &node.span,
+            message,
+            "name at least one step",
+        );
     }
     Some(names)
 }
@@ -233,7 +238,12 @@ fn read_non_empty_map<'n>(
     let pairs = fields.take_remaining();
     if pairs.is_empty() {
         let help = "name a step and an argument, as in `args: {restart: {host: web1}}`";
-        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, "an empty map always matches", help);
+        sink.add_help(
+            &codes::INVALID_SCENARIO_ENTRY,
+            &node.span,
+            "an empty map always matches",
+            help,
+        );
     }
     pairs
 }

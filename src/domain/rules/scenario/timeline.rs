@@ -109,7 +109,7 @@ pub(super) fn parse_event(
     if events.len() > 1 || (events.is_empty() && sink.error_count() == errors_before) {
         let message = "a timeline entry must have exactly one event";
         sink.add_help(
-            &codes::NOTHING_TO_PLAY,
+            &codes::INVALID_SCENARIO_ENTRY,
             &first_line_span(sink.text(), &node.span),
             message,
             help,

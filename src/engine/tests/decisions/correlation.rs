@@ -72,7 +72,7 @@ async fn describe_decisions(name: &str, bed: &EngineHarness) -> String {
 }
 
 fn describe_verdicts(cell: &Cell) -> String {
-    let seen = cell.last_nodes_observation().unwrap();
+    let seen = cell.last_kubernetes_observation().unwrap();
     let counts = seen.nodes.as_ref().unwrap().counts_by_verdict().into_iter();
     let counts: Vec<_> = counts.map(|(verdict, n)| format!("{n} {}", verdict.label())).collect();
     let etcd = cell.last_observation().unwrap().judgement.quorum.label();

@@ -48,7 +48,7 @@ async fn manifest_is_restored_without_api_server() {
     bed.wait_until(3600, "the run ends, and what it left is told", has_leftover_marks_finding)
         .await;
     let answers = bed.handle.read(|state| {
-        state.cell("c1").unwrap().last_nodes_observation().unwrap().servers.is_answering()
+        state.cell("c1").unwrap().last_kubernetes_observation().unwrap().servers.is_answering()
     });
     assert!(!answers.await.unwrap());
     bed.target.clear_action_faults(back);

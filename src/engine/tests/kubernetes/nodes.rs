@@ -28,7 +28,7 @@ async fn start_harness() -> EngineHarness {
 async fn verdicts(bed: &EngineHarness) -> (&'static str, Vec<&'static str>) {
     let read = bed.handle.read(|state| {
         let cell = state.cell("c1").unwrap();
-        let seen = cell.last_nodes_observation().unwrap();
+        let seen = cell.last_kubernetes_observation().unwrap();
         let nodes = seen.nodes.iter().flat_map(|nodes| nodes.nodes.values());
         (seen.servers.verdict.label(), nodes.map(|node| node.verdict.label()).collect())
     });

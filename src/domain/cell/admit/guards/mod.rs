@@ -30,7 +30,7 @@ use crate::{
             guard::Guard,
         },
         respond::{
-            fault::{FaultDomain, component_for},
+            fault::{Component, component_for},
             quarantine::inhibition_reason,
             subject::RunSubject,
             variables::{
@@ -534,7 +534,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
 /// were checked before it started.
 pub(in crate::cell) fn active_run_decision(
     cell: &Cell,
-    component: &dyn FaultDomain,
+    component: &dyn Component,
     probe: &Observation,
     guard_inputs: &GuardInputs,
     now: Time,
@@ -556,7 +556,7 @@ pub(in crate::cell) fn active_run_decision(
 /// The facts for a decision without an incident.
 pub(in crate::cell) fn facts_without_incident<'a>(
     cell: &Cell,
-    component: &dyn FaultDomain,
+    component: &dyn Component,
     probe: Option<&'a Observation>,
     guard_inputs: &GuardInputs,
     now: Time,

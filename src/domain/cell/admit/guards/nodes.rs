@@ -12,7 +12,7 @@ use crate::{
         text,
     },
     cell::{
-        Cell, NodesObservation,
+        Cell, KubernetesObservation,
         admit::guard::{Guard, NodeCheck},
     },
     host::voters::Place,
@@ -42,7 +42,7 @@ pub(in crate::cell) fn node_repair_guards(
             .extend(node.filter(is_claimed).map(|_| {
                 Guard::NotExcluded(Err((NodeObjection::Claimed, claimed_message.into())))
             }));
-        let observation = cell.last_nodes_observation();
+        let observation = cell.last_kubernetes_observation();
         guards.push(Guard::Unhealthy(check_unhealthy_limits(
             observation,
             node,
@@ -74,7 +74,7 @@ impl Cell {
             && response.zip(subject.node()).is_some_and(|(response, node)| {
                 let max_unhealthy = response.guards.max_unhealthy_nodes;
                 check_unhealthy_limits(
-                    self.last_nodes_observation(),
+                    self.last_kubernetes_observation(),
                     self.node(node),
                     max_unhealthy,
                     &self.state.disruptions,
@@ -113,7 +113,7 @@ fn check_not_excluded(node: &NodeState) -> NodeCheck {
 /// Checks the `max_unhealthy_nodes` limits. A node whose state is unknown counts as unhealthy, and so does one that
 /// quorate has taken out of service.
 fn check_unhealthy_limits(
-    observation: Option<&NodesObservation>,
+    observation: Option<&KubernetesObservation>,
     node: Option<&NodeState>,
     max_unhealthy: MaxUnhealthy,
     disruptions: &Disruptions,
@@ -186,7 +186,7 @@ fn check_group_unhealthy_limit(
 /// host without a node is included too, since a node can be deleted before its machine. That applies only if
 /// `repaired_node` runs an API server, which shows that control plane hosts register as nodes.
 fn departing_hosts<'s>(
-    observation: Option<&'s NodesObservation>,
+    observation: Option<&'s KubernetesObservation>,
     repaired_node: Option<&NodeState>,
 ) -> Vec<&'s HostName> {
     let Some(observation) = observation else { return Vec::new() };

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The playbook that restores a quorum without approval, even in `propose` mode.
-const QUORUM_START: &str = "etcd-start-members";
+const START_MEMBERS_PLAYBOOK: &str = "etcd-start-members";
 
 /// A policy entry that has no effect, or a surprising one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub fn policy_warnings(
             }
         }
     }
-    all.extend(quorum_start_warning(cluster, rules, catalogue));
+    all.extend(auto_start_disabled_warning(cluster, rules, catalogue));
     all
 }
 
@@ -143,13 +143,15 @@ fn playbook_warning(
     Some((format!("this entry has no effect on {name}, because {cause}"), help))
 }
 
-fn quorum_start_warning(
+fn auto_start_disabled_warning(
     cluster: &Cluster,
     rules: &Rules,
     catalogue: &Catalogue,
 ) -> Option<PolicyWarning> {
-    let playbook =
-        rules.playbooks.get(QUORUM_START).filter(|it| is_usable(it, cluster, catalogue))?;
+    let playbook = rules
+        .playbooks
+        .get(START_MEMBERS_PLAYBOOK)
+        .filter(|it| is_usable(it, cluster, catalogue))?;
     let mut rungs = rules.responses.values().flat_map(|response| &response.ladder);
     let rung =
         rungs.find(|rung| rung.playbook == playbook.name && rung.mode == Some(Mode::Auto))?;

@@ -301,8 +301,11 @@ impl Cell {
 
     /// A node's labels, if the last probe has read them.
     fn node_labels(&self, name: &str) -> Option<&NodeLabels> {
-        let all =
-            self.last_nodes_observation()?.nodes.as_ref().filter(|all| all.read_error.is_none())?;
+        let all = self
+            .last_kubernetes_observation()?
+            .nodes
+            .as_ref()
+            .filter(|all| all.read_error.is_none())?;
         all.nodes.get(name)?.node.labels.as_ref()
     }
 }

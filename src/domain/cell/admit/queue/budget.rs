@@ -201,7 +201,8 @@ impl<'c> BudgetUsage<'c> {
             return usize::MAX;
         };
         let sizes = self.zone_sizes.get_or_init(|| {
-            let nodes = self.cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+            let nodes =
+                self.cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
             let mut sizes = BTreeMap::new();
             for zone in nodes
                 .iter()
@@ -256,7 +257,7 @@ pub(in crate::cell) enum DisruptionObjection {
 impl Cell {
     /// The number of the cluster's nodes. `None` until they have been read.
     pub(in crate::cell) fn node_count(&self) -> Option<usize> {
-        Some(self.last_nodes_observation()?.nodes.as_ref()?.nodes.len())
+        Some(self.last_kubernetes_observation()?.nodes.as_ref()?.nodes.len())
     }
 
     fn disruption_limit(&self) -> usize {
@@ -344,7 +345,7 @@ impl Cell {
 
     /// Whether the run that disrupted a node has ended, and the last probe of the nodes shows all its changes.
     fn is_end_observed(&self, disrupted: &DisruptedNode) -> bool {
-        let probed_at = self.last_nodes_observation().map(|seen| seen.began);
+        let probed_at = self.last_kubernetes_observation().map(|seen| seen.began);
         let may_look_ready = disrupted.was_switched_off && disrupted.was_ready;
         let delay = if may_look_ready { STALE_READINESS_MAX } else { WATCH_DELAY_MAX };
         self.state.runs.get(&disrupted.run).is_none_or(|run| {
@@ -414,7 +415,7 @@ impl CellDraft {
 
     /// Frees the budget of the nodes that the last probe shows as restored or deleted.
     pub(in crate::cell) fn release_restored_nodes(&mut self) {
-        let Some(seen) = self.cell.last_nodes_observation() else { return };
+        let Some(seen) = self.cell.last_kubernetes_observation() else { return };
         let Some(nodes) = seen.nodes.as_ref().filter(|nodes| nodes.read_error.is_none()) else {
             return;
         };

@@ -204,7 +204,7 @@ impl Cell {
                 && self.last_observation().is_none_or(|probe| !probe.judgement.has_quorum())
         };
         let is_api_down = || {
-            self.last_nodes_observation()
+            self.last_kubernetes_observation()
                 .is_some_and(|seen| seen.servers.verdict == ApiServerVerdict::Down)
         };
         match run_subject.about {

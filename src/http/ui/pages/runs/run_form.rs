@@ -252,7 +252,7 @@ fn suggestions(cell: &Cell, ty: ParamType) -> Vec<String> {
         }
         ParamType::Host => inventory.hosts.keys().map(ToString::to_string).collect(),
         ParamType::Node => {
-            let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+            let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
             nodes.map_or_default(|all| all.nodes.keys().map(ToString::to_string).collect())
         }
         ParamType::Bool
