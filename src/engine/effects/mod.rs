@@ -205,20 +205,15 @@ impl EffectRunner {
                 self.spawn_queries(name, target, (incident, began, queries), limit, cell_cancel);
             }
             Effect::ProbeForRuns(pace) => {
-                self.spawn_run_probe(name, target, pace, limit, cell_cancel)
+                self.spawn_run_probe(name, target, pace, limit, cell_cancel);
             }
             Effect::Call(wanted) => self.spawn_call(cell, target, *wanted, cell_cancel),
             Effect::InterruptCall(key) => self.call_cancels.cancel_call(&key),
             Effect::CompareData(follow_up, proving) => {
                 let proof = cell.setup.catalogue.get(proving.action.as_str()).cloned();
                 if let Some(proof) = proof {
-                    self.spawn_data_comparison(
-                        name,
-                        target,
-                        follow_up,
-                        (proving, proof),
-                        cell_cancel,
-                    );
+                    let comparison = (proving, proof);
+                    self.spawn_data_comparison(name, target, follow_up, comparison, cell_cancel);
                 }
             }
             Effect::Unmark(follow_up, calls) => {

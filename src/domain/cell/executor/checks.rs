@@ -112,16 +112,15 @@ impl RunExecutor<'_> {
         while evaluation.requested.is_empty() && self.is_due_else_schedule(evaluation.waiting.next)
         {
             let cell = &self.draft.cell;
+            let kubernetes = cell.last_kubernetes_observation();
             let outcome = rule(&SafetyCheckInput {
                 run,
                 history: &history,
                 cluster: cell.inventory(),
                 subject,
                 probe: evaluation.probe.as_ref().map(Option::as_deref),
-                nodes: evaluation
-                    .has_nodes
-                    .then(|| cell.last_kubernetes_observation()?.nodes.as_ref()),
-                servers: cell.last_kubernetes_observation().map(|seen| &seen.servers),
+                nodes: evaluation.has_nodes.then(|| kubernetes?.nodes.as_ref()),
+                servers: kubernetes.map(|seen| &seen.servers),
                 machines: cell.machines(),
                 readings: &evaluation.readings,
             });
@@ -159,9 +158,8 @@ impl RunExecutor<'_> {
                     continue;
                 }
                 Err(UnmetCheck::NeedsReadings(reads)) => {
-                    evaluation.requested.extend(
-                        reads.into_iter().map(|read| self.request_reading(run, path, read)),
-                    );
+                    let requests = reads.into_iter().map(|it| self.request_reading(run, path, it));
+                    evaluation.requested.extend(requests);
                     continue;
                 }
             };

@@ -189,12 +189,8 @@ pub fn discard_untrusted_readings(
             let report = format!("{host} reports no process for it");
             discard_unless_trusted(&mut readings.process, trust.process.as_ref(), &report);
         }
-        if let Some(report) = foreign_processes.get(name) {
-            mark_unknown(
-                &mut readings.process,
-                UnknownReadingCause::UntrustedSource,
-                report.clone(),
-            );
+        if let Some(report) = foreign_processes.get(name).cloned() {
+            mark_unknown(&mut readings.process, UnknownReadingCause::UntrustedSource, report);
         }
         if readings.up.value() == Some(&false) {
             let report = "Prometheus cannot scrape it";

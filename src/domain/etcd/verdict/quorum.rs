@@ -85,7 +85,7 @@ pub fn judge(
     if let (Some(untrusted_read), None, Some(last_known)) =
         (&evidence.quorum_read, trusted_read, stored)
     {
-        let untrusted_reason = untrusted_cluster_reason(untrusted_read, last_known, lineage);
+        let distrust = untrusted_cluster_reason(untrusted_read, last_known, lineage);
         // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
         if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, untrusted_read) {
             quorum = Quorum::Unknown;
@@ -93,11 +93,7 @@ pub fn judge(
         // The cluster has a leader, but its read was rejected because its history is not trusted. `VerdictTable` sees
         // only a leader without a read and would blame stalled disks, so replace its reason with the real one.
         let replaces_reason = quorum == Quorum::Unknown && isolation.is_none();
-        reason = if replaces_reason {
-            untrusted_reason
-        } else {
-            format!("{reason}; {untrusted_reason}")
-        };
+        reason = if replaces_reason { distrust } else { format!("{reason}; {distrust}") };
     }
     if is_split && rebuilt_cluster_id.is_none() {
         reason.extend(["; ", split_reason]);
