@@ -74,7 +74,7 @@ is_static() {
 host_target() { rustc -vV | sed -n 's/^host: //p'; }
 
 # static_cargo VERB ARGUMENT…: with all libraries in it. With the target named, build scripts are built as ever. Packed,
-# the relocations that each start reads take 13 KB. The bitcode is for build_agent.
+# the relocations that each start reads take 13 KB. build_agent needs the embedded bitcode.
 static_cargo() {
     QUORATE_REVISION=$(revision) \
         RUSTFLAGS='-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs -C embed-bitcode=yes' \

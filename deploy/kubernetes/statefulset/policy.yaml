@@ -1,9 +1,9 @@
 # While a run holds a set, only quorate scales it and changes how its pods are started: with its own template back, pods
 # without data could form a second cluster. Images and resources may be changed. Needs Kubernetes 1.30.
 #
-# It does not keep a set from being deleted and made anew. The last binding names the set. `by-another-hand` names quorate's
-# own user: under any other a run would hold the set, and be refused all that follows. To go on by hand, remove the annotation
-# quorate.dev/held first, and keep what it says.
+# The policy does not prevent deleting and recreating the StatefulSet. The last binding names the StatefulSet.
+# `by-another-hand` must name quorate's own user, or a run's later changes are refused. To continue manually, first save
+# and remove the annotation quorate.dev/held.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: quorate-statefulset}
