@@ -35,7 +35,7 @@ pub struct Diagnostic {
     pub column: usize,
     /// A suggested fix.
     pub help: Option<String>,
-    /// For an unknown key, the known one that it resembles.
+    /// For an unknown key, the known one that it resembles. For a required key that is missing, its name.
     #[serde(skip)]
     pub meant_key: Option<String>,
 }

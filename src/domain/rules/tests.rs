@@ -178,7 +178,7 @@ fn document_header_is_validated() {
     assert_load_problems(&good.replace("kind: Playbook", "kind: Playbok"), &[("Q109", 2, 7)]);
     assert_load_problems(&good.replace("kind: Playbook", "kind: Senario"), &[("Q109", 2, 7)]);
     assert_load_problems(&good.replace("name: p,", "name: P,"), &[("Q105", 3, 18)]);
-    assert_load_problems(&good.replace("metadata", "metdata"), &[("Q102", 1, 1), ("Q101", 3, 1)]);
+    assert_load_problems(&good.replace("metadata", "metdata"), &[("Q101", 3, 1)]);
     assert_load_problems("- 1\n", &[("Q103", 1, 1)]);
     assert_load_problems("a: [\n", &[("Q001", 1, 4)]);
 }

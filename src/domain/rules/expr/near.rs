@@ -3,8 +3,8 @@
 /// The largest edit distance that counts as a typo.
 const MAX_DISTANCE: usize = 2;
 
-/// The name nearest to `got`, if the edit distance is at most 2 and less than the longer name's length. Ties are broken
-/// alphabetically.
+/// The name nearest to `got`, if the edit distance is at most 2 and less than the longer name's length. Swapping two
+/// adjacent letters is one edit. Ties are broken alphabetically.
 pub fn nearest_name<'a>(got: &str, all: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let length = got.chars().count();
     let candidates = all.into_iter().filter_map(|name| {
@@ -12,7 +12,7 @@ pub fn nearest_name<'a>(got: &str, all: impl IntoIterator<Item = &'a str>) -> Op
         if length.abs_diff(other) > MAX_DISTANCE {
             return None;
         }
-        let (longer, distance) = (length.max(other), strsim::levenshtein(got, name));
+        let (longer, distance) = (length.max(other), strsim::osa_distance(got, name));
         (distance <= MAX_DISTANCE && distance < longer).then_some((distance, name))
     });
     candidates.min().map(|(_, name)| name)
@@ -38,11 +38,13 @@ mod tests {
 
     #[test]
     fn only_close_names_are_suggested() {
-        let all = ["etcd", "nodes", "hosts", "now"];
+        let all = ["etcd", "nodes", "hosts", "now", "tls", "url", "destroys"];
         for (got, wanted) in [
             ("ectd", Some("etcd")),
             ("node", Some("nodes")),
             ("noow", Some("now")),
+            ("ulr", Some("url")),
+            ("destory", Some("destroys")),
             ("cluster", None),
             ("x", None),
             ("", None),

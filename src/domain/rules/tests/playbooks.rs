@@ -148,7 +148,8 @@ fn loop_outputs_are_keyed_by_item() {
     assert_step_problems(&mode("mode: {parallel: 0}"), &[("Q107", 12, 26)]);
     assert_step_problems(&mode("mode: {parallel: 17}"), &[("Q107", 12, 26)]);
     assert_step_problems(&mode("mode: {parallel: all}"), &[("Q103", 12, 26)]);
-    assert_step_problems(&mode("mode: {paralel: 3}"), &[("Q102", 12, 15), ("Q101", 12, 16)]);
+    assert_step_problems(&mode("mode: {paralel: 3}"), &[("Q101", 12, 16)]);
+    assert_step_problems(&mode("mode: {width: 3}"), &[("Q102", 12, 15), ("Q101", 12, 16)]);
     assert_step_problems(&mode("mode: parallel"), &[("Q103", 12, 15)]);
     assert_step_problems(&mode("mode: serially"), &[("Q104", 12, 15)]);
     assert_step_problems(&mode("mode: serial\n        until: size(steps.each.output) > 1"), &[]);

@@ -3,7 +3,7 @@
 //! Every reader reports problems to a [`DiagnosticSink`] and continues, so that one pass finds all problems of a file.
 //! A reader's `None` means *absent or already reported*.
 
-use std::{cell::OnceCell, ops::Range, path::Path, time::Duration};
+use std::{cell::OnceCell, collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
 use super::{Key, Node, ScalarValue, YamlValue, locate};
 use crate::{
@@ -24,6 +24,8 @@ pub struct DiagnosticSink<'t> {
     folder: &'t Path,
     lines: OnceCell<LineIndex<'t>>,
     found: Vec<Diagnostic>,
+    /// The offset of each unknown key, and that of its map.
+    unknown_keys: Vec<(usize, usize)>,
     /// The bytes that replacing `let` names has produced for this file.
     pub(crate) substituted_bytes: usize,
 }
@@ -32,7 +34,15 @@ impl<'t> DiagnosticSink<'t> {
     /// Creates a sink for a file, given its display name and contents.
     pub fn new(file: &'t str, text: &'t str) -> Self {
         let folder = Path::new(file).parent().unwrap_or(Path::new(""));
-        Self { file, text, folder, lines: OnceCell::new(), found: Vec::new(), substituted_bytes: 0 }
+        Self {
+            file,
+            text,
+            folder,
+            lines: OnceCell::new(),
+            found: Vec::new(),
+            unknown_keys: Vec::new(),
+            substituted_bytes: 0,
+        }
     }
 
     /// Sets the folder at which the file's relative paths start. By default, it is the one in the file's name.
@@ -111,6 +121,7 @@ impl<'t> DiagnosticSink<'t> {
     /// Adds the problems that another sink has collected for the same file.
     pub(crate) fn append(&mut self, other: DiagnosticSink<'_>) {
         self.found.extend(other.found);
+        self.unknown_keys.extend(other.unknown_keys);
     }
 
     /// The number of problems so far, including warnings.
@@ -138,6 +149,7 @@ impl<'t> DiagnosticSink<'t> {
     pub fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| (found.span.start, found.id));
         self.found.dedup();
+        self.drop_keys_missing_by_typo();
         // Drop the warning that a value such as `$HOME` is not expanded, if the same value also has an error.
         let errors = self.found.iter().filter(|found| found.severity == Severity::Error);
         let error_offsets: Vec<usize> = errors.map(|found| found.span.start).collect();
@@ -145,6 +157,25 @@ impl<'t> DiagnosticSink<'t> {
             found.id != codes::NOT_EXPANDED.id || !error_offsets.contains(&found.span.start)
         });
         self.found
+    }
+
+    /// Drops the errors about a map's missing keys that a misspelt key in that map can explain.
+    fn drop_keys_missing_by_typo(&mut self) {
+        let maps: BTreeMap<usize, usize> = self.unknown_keys.iter().copied().collect();
+        let mut meant_by_map: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        for found in self.found.iter().filter(|found| found.severity == Severity::Error) {
+            if found.id == codes::UNKNOWN_KEY.id
+                && let Some((map, meant)) = maps.get(&found.span.start).zip(found.meant_key.clone())
+            {
+                meant_by_map.entry(*map).or_default().push(meant);
+            }
+        }
+        self.found.retain(|found| {
+            let is_explained = meant_by_map.get(&found.span.start).is_some_and(|meant| {
+                found.meant_key.as_ref().is_none_or(|missing| meant.contains(missing))
+            });
+            found.id != codes::MISSING_KEY.id || !is_explained
+        });
     }
 
     /// Reports that `node` has the wrong type, unless it is empty because of a tag or alias error that was already
@@ -223,6 +254,9 @@ impl<'n> MapReader<'n> {
         if found.is_none() {
             let at = first_line_span(sink.text, &self.span);
             sink.add(&codes::MISSING_KEY, &at, format!("`{name}` is missing here"));
+            if let Some(reported) = sink.found.last_mut() {
+                reported.meant_key = Some(name.into());
+            }
         }
         found
     }
@@ -254,6 +288,7 @@ impl<'n> MapReader<'n> {
     pub fn finish(mut self, sink: &mut DiagnosticSink<'_>) {
         for (key, _) in self.take_remaining() {
             report_unknown_key(key, &self.requested_keys, sink);
+            sink.unknown_keys.push((key.span.start, self.span.start));
         }
     }
 }

@@ -74,6 +74,8 @@ async fn manual_run_overrides_only_timing_guards() {
         start_manual_run(&bed, "etcd-rebuild", &[]).await,
         Err(OperatorCommandError::NotFound("playbook etcd-rebuild".into()))
     );
+    let misspelt = start_manual_run(&bed, "etcd-rebuild-host", &[]).await.unwrap_err().to_string();
+    assert!(misspelt.contains("did you mean `etcd-rebuild-hosts`?"), "{misspelt}");
     assert!(bed.runs().await.is_empty());
 
     start_manual_run(&bed, "etcd-rebuild-hosts", &[Reason::Paused]).await.unwrap();

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{GuardInputs, playbook_guards, with_manual_run_facts};
 use crate::{
-    base::time::Time,
+    base::{id::PlaybookName, time::Time},
     cell::{
         Cell,
         admit::{
@@ -14,7 +14,10 @@ use crate::{
         commands::types::OperatorCommandError,
     },
     incident::reason::{Decision, Reason},
-    rules::{expr::Value, playbook::model::Playbook},
+    rules::{
+        expr::{Value, nearest_name},
+        playbook::model::Playbook,
+    },
     run::plan::{Plan, RequestedRunSettings},
 };
 
@@ -48,9 +51,12 @@ impl Cell {
         params: BTreeMap<String, Value>,
         now: Time,
     ) -> Result<ManualPlan<'_>, OperatorCommandError> {
-        let found = self.setup.rules.playbooks.get(playbook).cloned();
-        let playbook =
-            found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
+        let playbooks = &self.setup.rules.playbooks;
+        let playbook = playbooks.get(playbook).cloned().ok_or_else(|| {
+            let meant = nearest_name(playbook, playbooks.keys().map(PlaybookName::as_str));
+            let hint = meant.map_or_default(|name| format!("; did you mean `{name}`?"));
+            OperatorCommandError::NotFound(format!("playbook {playbook}{hint}"))
+        })?;
         let plan = self.plan(&playbook, self.setup.rules.manual_params(&playbook.name, params));
         let mut plan = plan.map_err(|errors| OperatorCommandError::Invalid(errors.join("; ")))?;
         plan.manual_or_scheduled = Some(RequestedRunSettings::default()); // Marks the run as manual.
