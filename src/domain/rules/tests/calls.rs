@@ -166,6 +166,8 @@ fn caller_inherits_callee_constraints() {
     let perhaps = call.replace("name: fix,", "name: fix, when: 'false',");
     assert_load_problems(&both(&asks, &format!("{perhaps}{stop}")), &[("Q209", 19, 17)]);
     assert_load_problems(&both(&asks, &each("{parallel: 2}")), &[("Q221", 24, 42)]);
+    let may_ask = part("nothing", "    - {name: k, when: 'false', approve: {show: []}}\n");
+    assert_load_problems(&both(&may_ask, &each("{parallel: 2}")), &[("Q221", 24, 42)]);
     let loops = "    - {name: l, foreach: {in: etcd.voters, as: v, do: [{name: i, foreach: {in: etcd.voters, as: w, do: [{name: x, etcd.look: {}}]}}]}}\n";
     assert_load_problems(&both(&part("nothing", loops), &each("serial")), &[("Q107", 24, 42)]);
 }

@@ -208,7 +208,7 @@ impl StepParser<'_, '_> {
                 self.sink.add(&codes::IRREVERSIBLE_CONTINUE, span, message);
             }
         }
-        if summary.has_unconditional_approval {
+        if !summary.approval_sections.is_empty() {
             self.check_approval_placement(span, enclosing);
         }
         self.check_call_limits(summary, span, enclosing);
