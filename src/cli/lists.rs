@@ -9,7 +9,8 @@ use quorate_domain::{
     cell::problems::ProblemKind,
 };
 use quorate_explain::{
-    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, status::HEARTBEAT_ALERT,
+    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView,
+    status::{HEARTBEAT_ALERT, NOTIFICATION_ALERT},
 };
 
 /// The placeholder for an empty table cell.
@@ -67,7 +68,11 @@ pub(super) fn alerts_table(items: &[AlertView]) -> String {
         let several = !one.ambiguous.is_empty();
         let cluster = if several { "several".into() } else { or_empty_cell(one.cluster.as_ref()) };
         let changed = time(one.changed_at);
-        let unmatched = if name == HEARTBEAT_ALERT { "(heartbeat)" } else { EMPTY_CELL };
+        let unmatched = match name.as_str() {
+            HEARTBEAT_ALERT => "(heartbeat)",
+            NOTIFICATION_ALERT => "(sent by quorate)",
+            _ => EMPTY_CELL,
+        };
         let responses =
             if one.responses.is_empty() { unmatched.into() } else { one.responses.join(",") };
         vec![one.fingerprint.clone(), state, cluster, changed, name, responses, rest.join(" ")]
@@ -87,6 +92,7 @@ pub(super) fn incidents_table(items: &[IncidentView]) -> String {
         };
         let decision = one.decision.as_ref().filter(|_| one.finished_repair().is_none());
         let decision = decision.map(|decision| match &decision.reason {
+            Some(_) if one.is_no_longer_confirmed() => "no longer confirmed".into(),
             Some(reason) => format!("{} ({reason})", decision.action),
             None => decision.action.clone(),
         });
@@ -118,7 +124,7 @@ pub(super) fn runs_table(items: &[RunView]) -> String {
             one.id.short(),
             one.cluster.to_string(),
             playbook,
-            one.status_label().into(),
+            one.badge_label().into(),
             time(one.started_at),
             one.finished_at.map_or(EMPTY_CELL.into(), time),
             one.failure.as_ref().map_or(String::new(), |failure| failure.message.clone()),

@@ -3,6 +3,7 @@
 
 use super::{
     ClusterView, LossView, MemberView, NextStepView, ProblemView, RunView, StepView, WhyView,
+    status::{HEARTBEAT_ALERT, NOTIFICATION_ALERT},
 };
 use quorate_domain::{
     base::text::{self, sentence},
@@ -306,11 +307,13 @@ fn is_attested(member: &MemberView) -> bool {
 
 fn for_unmatched_alert(view: &WhyView) -> Option<&'static str> {
     let alert = view.alerts.first().filter(|_| view.incident.is_none())?;
-    if !alert.ambiguous.is_empty() {
+    if alert.name() == NOTIFICATION_ALERT {
+        None
+    } else if !alert.ambiguous.is_empty() {
         Some("Change the clusters' `match` in quorate.yaml so that only one matches this alert.")
     } else if alert.cluster.is_none() {
         Some("If quorate should handle this alert, check the clusters' `match` in quorate.yaml.")
-    } else if view.matched.is_empty() {
+    } else if view.matched.is_empty() && alert.name() != HEARTBEAT_ALERT {
         Some("If quorate should handle this alert, add it to the `signals` of a response.")
     } else {
         None

@@ -197,6 +197,11 @@ pub struct AlertView {
 }
 
 impl AlertView {
+    /// Its label `alertname`, which may be empty.
+    pub fn name(&self) -> &str {
+        self.labels.get("alertname").map_or("", String::as_str)
+    }
+
     /// Builds the view of an alert, with its cluster and the responses that match it.
     pub fn new(state: &EngineState, alert: &Alert) -> Self {
         let (cluster, ambiguous) = match state.alerts.owner(alert) {

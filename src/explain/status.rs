@@ -9,6 +9,9 @@ use quorate_domain::base::text::{self, sentence};
 /// alert is not used, because it may repeat only twice a day.
 pub const HEARTBEAT_ALERT: &str = "QuorateHeartbeat";
 
+/// The name of the alerts that carry quorate's notifications. It meets them again in Alertmanager's list.
+pub const NOTIFICATION_ALERT: &str = "QuorateNotice";
+
 /// A status line. A terminal shows the code of its reason, and the UI does not.
 #[derive(Clone, Debug)]
 pub struct StatusLine {
@@ -116,6 +119,11 @@ pub fn current_decision_status(incident: &IncidentView) -> Option<StatusLine> {
             format!("No further repair: {} ({}) succeeded.", run.playbook, run.id.short()).into(),
         );
     }
+    if incident.is_no_longer_confirmed() {
+        let text = "No longer confirmed: probes have stopped showing this fault. The incident closes once they have \
+                    shown health for the grace period.";
+        return Some(text.to_owned().into());
+    }
     let queued = incident.queue.as_ref().map(|entry| entry.describe().into());
     queued.or_else(|| incident.decision.as_ref().map(decision_status))
 }
@@ -150,13 +158,13 @@ pub(crate) fn decision_label(action: &str) -> Option<&'static str> {
 }
 
 pub fn alert_status(alert: &AlertView, is_matched: bool) -> String {
-    let cause = if !alert.ambiguous.is_empty() {
+    let cause = if !is_matched && alert.name() == NOTIFICATION_ALERT {
+        "is a notification that quorate sent"
+    } else if !alert.ambiguous.is_empty() {
         &format!("matches several clusters ({})", text::list(&alert.ambiguous))
     } else if alert.cluster.is_none() {
         "matches no cluster"
-    } else if !is_matched
-        && alert.labels.get("alertname").is_some_and(|name| name == HEARTBEAT_ALERT)
-    {
+    } else if !is_matched && alert.name() == HEARTBEAT_ALERT {
         "is the heartbeat, which always fires to show that alerts arrive"
     } else if !is_matched {
         "matches no response that is enabled"
@@ -216,6 +224,12 @@ fn describe_run_state(run: &RunView) -> String {
     if let Some(ask) = run.ask.as_ref().filter(|ask| ask.expired) {
         let until = text::time(ask.until);
         return format!("Expired: nobody approved {name} by {until}. The run {rollback}.");
+    }
+    if let Some(message) = run.escalation() {
+        return format!(
+            "Escalated: {name} needs an operator at {} The run {rollback}.",
+            sentence(message)
+        );
     }
     match (run.outcome.as_deref(), run.state.as_str()) {
         (None, "awaiting_approval") => {

@@ -32,9 +32,18 @@ impl PlatformCapability {
     /// All capabilities.
     pub const ALL: [Self; 3] = [Self::ControlMembers, Self::ReadData, Self::HostAccess];
 
-    /// The name used in expressions and messages.
+    /// The name used in expressions and in messages for the authors of playbooks.
     pub fn label(self) -> &'static str {
         self.into()
+    }
+
+    /// What it lets quorate do, for operators. Completes "quorate can".
+    pub fn ability(self) -> &'static str {
+        match self {
+            Self::ControlMembers => "start or stop members",
+            Self::ReadData => "read the members' data",
+            Self::HostAccess => "run commands on the members' hosts",
+        }
     }
 }
 

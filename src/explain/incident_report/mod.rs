@@ -76,7 +76,6 @@ pub struct IncidentReportView {
     /// What is left to do.
     pub next: Vec<String>,
     /// The steps of `next`, each with its text and its command as separate fields.
-    #[serde(default)]
     pub next_steps: Vec<NextStepView>,
     /// What the report lacks, and why.
     pub gaps: Vec<String>,

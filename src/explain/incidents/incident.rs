@@ -44,6 +44,9 @@ pub struct IncidentView {
     /// When it was confirmed, while it is.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub confirmed_at: Option<Time>,
+    /// Whether it was ever confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_confirmed: bool,
     /// When it was closed.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub closed_at: Option<Time>,
@@ -165,6 +168,7 @@ impl IncidentView {
             outcome: incident.closed.map(|(outcome, _)| outcome.label().into()),
             opened_at: incident.opened_at,
             confirmed_at: incident.confirmed_at,
+            was_confirmed: incident.was_confirmed,
             closed_at: incident.closed.map(|(_, at)| at),
             decision: incident.decision.as_ref().map(|standing| DecisionView {
                 action: standing.action.clone(),
@@ -213,6 +217,12 @@ impl IncidentView {
     pub fn awaits_evidence(&self) -> bool {
         let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
         self.phase == "pending" && reason == Some("grace") && self.grace_until.is_none()
+    }
+
+    /// Whether the incident is still open, although probes have stopped showing the fault that they had confirmed.
+    pub fn is_no_longer_confirmed(&self) -> bool {
+        let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
+        self.outcome.is_none() && self.was_confirmed && reason == Some("not_confirmed")
     }
 
     /// The last run, if it succeeded and no further repair is needed.

@@ -16,7 +16,7 @@ use quorate_domain::{
     },
     host::power::PowerState,
     incident::{Incident, reason::Reason},
-    inventory::Mode,
+    inventory::{Mode, platform::PlatformCapability},
     rules::response::Response,
     run::event::Outcome,
 };
@@ -298,6 +298,21 @@ impl Advisor<'_> {
                  `client`, `peer` and `metrics` in `etcd.members`. quorate reloads the configuration within seconds.",
                 member.host
             ))];
+        }
+        if let ProblemSubject::Member(name) = &problem.subject
+            && problem.kind == ProblemKind::MemberDown
+            && !self
+                .cell
+                .inventory()
+                .etcd
+                .capabilities()
+                .contains(&PlatformCapability::ControlMembers)
+        {
+            let text = format!(
+                "quorate has only the endpoints of this cluster. Start {name} yourself, or replace it if its data \
+                 is lost. See every probe"
+            );
+            return vec![Instruction::with(text, inspect)];
         }
         vec![Instruction::with(
             "No playbook covers this, so repair it manually. See every probe",

@@ -22,7 +22,7 @@ use quorate_domain::{
     },
     cell::{Cell, ManualWorkItem, admit::queue::Waiter, problems::Command},
     inventory::Mode,
-    rules::action::Failure,
+    rules::action::{ErrorKind, Failure},
     run::{event::Outcome, state::Run},
 };
 use quorate_engine::state::EngineState;
@@ -193,10 +193,17 @@ impl RunView {
         self.outcome.as_deref().map_or(&self.state, Outcome::display_name)
     }
 
-    /// The same, but says why a run ended without a repair.
+    /// The message of the `escalate` step that stopped the run.
+    pub fn escalation(&self) -> Option<&str> {
+        let failure = self.failure.as_ref().filter(|it| it.kind == ErrorKind::Escalated.label())?;
+        Some(&failure.message)
+    }
+
+    /// Like `status_label`, but says why a run ended without a repair.
     pub fn badge_label(&self) -> &str {
         match self.status_label() {
             "undone" if self.denied.is_some() => "denied",
+            "undone" | "failed" if self.escalation().is_some() => "escalated",
             "undone" if self.stopped.is_some() => "stopped",
             "undone" if self.ask.as_ref().is_some_and(|ask| ask.expired) => "expired",
             "undone" if !self.steps.is_empty() && status::describe_rollback(self).is_none() => {

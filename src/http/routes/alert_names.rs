@@ -12,7 +12,7 @@ use quorate_domain::{
     incident::owners::Owner,
 };
 use quorate_engine::state::EngineState;
-use quorate_explain::status::HEARTBEAT_ALERT;
+use quorate_explain::status::{HEARTBEAT_ALERT, NOTIFICATION_ALERT};
 
 /// The maximum number of alert names that are logged. A setup that routes all its alerts here has a few hundred.
 const LOGGED_NAMES_MAX: usize = 256;
@@ -50,6 +50,8 @@ impl AlertNameTracker {
             let (name, firing) = (name_of(&group[0]), group.iter().filter(|alert| alert.firing));
             if name == HEARTBEAT_ALERT {
                 firing.for_each(|alert| self.record_heartbeat(state, alert));
+            } else if name == NOTIFICATION_ALERT {
+                // A route may send quorate's own notifications back to it. They need no response.
             } else if !settings.rules.may_match_alert_name(name) {
                 unheard += firing.count();
                 self.log_unmatched_name(&truncate_value(name));

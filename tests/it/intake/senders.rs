@@ -58,12 +58,13 @@ async fn equivalent_alert_names_match_responses() {
         ("KubernetesNodeNotReady", Some(node)),
         ("EtcdInsufficientMembers", None),
         ("QuorateHeartbeat", None),
+        ("QuorateNotice", None),
     ];
     let of = |name| {
         firing_alert(&json!({"alertname": name, "cluster": "c1", "job": "etcd", "node": "n1"}))
     };
     let receipt = app.post_alerts(&json!(names.map(|(name, _)| of(name)))).await.json;
-    assert_eq!(receipt, json!({"accepted": 9, "unmatched": 0, "unheard": 1, "invalid": 0}));
+    assert_eq!(receipt, json!({"accepted": 10, "unmatched": 0, "unheard": 1, "invalid": 0}));
     let listed = app.get("/api/v1/alerts").await.json;
     for (name, wanted) in names {
         let mut all = listed["items"].as_array().unwrap().iter();
@@ -71,6 +72,12 @@ async fn equivalent_alert_names_match_responses() {
         let heard = found["responses"].as_array().unwrap();
         assert!(wanted.map_or(heard.is_empty(), |one| heard.contains(&json!(one))), "{found}");
     }
+    let mut all = listed["items"].as_array().unwrap().iter();
+    let notice = all.find(|one| one["labels"]["alertname"] == "QuorateNotice").unwrap();
+    let why =
+        app.get(&format!("/api/v1/why/{}", notice["fingerprint"].as_str().unwrap())).await.json;
+    assert!(why["summary"].to_string().contains("notification that quorate sent"), "{why}");
+    assert!(!why["next"].to_string().contains("signals"), "{why}");
     assert_eq!(metric_value(&app, "quorate_alerts_unheard_total").await.to_string(), "1");
     assert!(
         metric_value(&app, "quorate_last_heartbeat_timestamp_seconds{cluster=\"c1\"}").await > 1e9

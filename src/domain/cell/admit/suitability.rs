@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     base::text,
-    inventory::{Cluster, platform::describe_capabilities},
+    inventory::Cluster,
     rules::{
         Rules,
         action::{Catalogue, Role},
@@ -97,7 +97,7 @@ fn calls_without_layout_check(steps: &[Step], is_match: fn(&ActionCall) -> bool)
         })
 }
 
-/// Sentences that name the capabilities that any of these rungs needs and the cluster lacks.
+/// Sentences that say what any of these rungs needs and quorate cannot do on the cluster.
 pub(in crate::cell) fn skipped_rungs_note(
     rungs: &[Rung],
     known: &dyn Variables,
@@ -105,12 +105,13 @@ pub(in crate::cell) fn skipped_rungs_note(
 ) -> Option<String> {
     let missing: BTreeSet<_> =
         rungs.iter().flat_map(|rung| rung.missing_capabilities(known)).collect();
-    let missing: Vec<_> = missing.into_iter().collect();
+    let missing: Vec<_> =
+        missing.into_iter().map(|it| format!("cannot {}", it.ability())).collect();
     (!missing.is_empty()).then(|| {
         format!(
-            "The layout `{}` lacks {}, so some playbooks were skipped. {}.",
+            "With the layout `{}`, quorate {}, so it skipped some playbooks. {}.",
             cluster.etcd.layout(),
-            describe_capabilities(&missing),
+            text::list(missing),
             doctor_advice(cluster)
         )
     })

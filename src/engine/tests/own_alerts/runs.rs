@@ -4,6 +4,7 @@ use super::{RULES, send_disk_alert, set_query_result, start};
 use crate::harness::{EngineHarness, sample_attribution, three_member_cluster};
 use quorate_domain::{inventory::Mode, rules::action::ErrorKind, run::state::Run};
 use quorate_engine::commands::OperatorCommand;
+use quorate_explain::{RunView, status::run_status};
 use quorate_sim::{FaultTiming, SimulatedMemberState, SimulatedNodeState};
 
 #[tokio::test(start_paused = true)]
@@ -123,6 +124,9 @@ async fn escalation_stops_the_ladder_until_a_retry() {
     let bed = bed.crash_and_restart().await;
     bed.advance_secs(600).await;
     assert_eq!((bed.runs().await.len(), bed.decision_reason("disk").await), (1, "attempts".into()));
+    let view = RunView::summary(&bed.runs().await[0]);
+    assert_eq!(view.badge_label(), "escalated");
+    assert!(run_status(&view).starts_with("Escalated: give-up"), "{}", run_status(&view));
     let incident = bed.runs().await[0].incident.unwrap();
     bed.command(OperatorCommand::Retry(incident, sample_attribution())).await.unwrap();
     bed.wait_until(60, "a second run", async |bed| bed.runs().await.len() == 2).await;

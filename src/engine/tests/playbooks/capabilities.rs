@@ -47,7 +47,7 @@ async fn decision_names_missing_capability() {
     let bed = lose_quorum_on_pods("[{playbook: needs-hosts}]").await;
     bed.wait_for_decision_reason(300, "no_playbook").await;
     let incidents = format!("{:?}", bed.incidents().await);
-    assert!(incidents.contains("lacks the capability `host_access`"), "{incidents}");
+    assert!(incidents.contains("cannot run commands on the members"), "{incidents}");
     assert!(bed.runs().await.is_empty());
 }
 

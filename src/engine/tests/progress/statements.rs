@@ -14,7 +14,11 @@ use quorate_domain::{
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
 use quorate_engine::commands::OperatorCommand;
-use quorate_explain::next::{Instruction, describe_next_step, next_step};
+use quorate_explain::{
+    IncidentView,
+    next::{Instruction, describe_next_step, next_step},
+    status::incident_status,
+};
 use quorate_sim::{
     Fault, FaultBehavior, FaultTiming, FaultedRequestKind, QuotaFullCause,
     SimulatedMemberState as Member, SimulatedNodeState,
@@ -94,6 +98,26 @@ async fn advice_for_lost_data_has_no_placeholder() {
     bed.advance_secs(300).await;
     let text = advice(&bed).iter().flat_map(Instruction::lines).collect::<Vec<_>>().join("\n");
     assert!(text.contains("restore") && !text.contains("CLUSTER"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_without_host_access_gets_plain_advice_until_it_returns() {
+    let setup = HarnessConfig { endpoints_only: true, ..config(Mode::Propose) };
+    let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
+    bed.target.set_member_state("m3", Member::Stopped);
+    let reason = async |bed: &EngineHarness| bed.decision_reason("etcd-member-down").await;
+    bed.wait_until(600, "no playbook", async |bed| reason(bed).await == "no_playbook").await;
+    let status = |bed: &EngineHarness| {
+        let cell = cell(bed);
+        let incident = cell.state.open_incidents().find(|it| it.was_confirmed).unwrap();
+        incident_status(&IncidentView::summary(&cell, incident)).to_string()
+    };
+    let text = format!("{} {}", status(&bed), statements(&bed));
+    assert!(text.contains("Start m3 yourself") && !text.contains("control_members"), "{text}");
+
+    bed.target.set_member_state("m3", Member::Up);
+    bed.wait_until(60, "the recovery", async |bed| reason(bed).await == "not_confirmed").await;
+    assert!(status(&bed).starts_with("No longer confirmed: "), "{}", status(&bed));
 }
 
 #[tokio::test(start_paused = true)]
