@@ -65,11 +65,11 @@ const MAJORITY_RETURNED_MESSAGE: &str =
 const OTHER_CLUSTER_MESSAGE: &str = "These members run a cluster that accepts writes, perhaps after a manual repair, so quorate does not stop them.";
 
 impl Cell {
-    /// Whether a run that always needs approval, such as a node removal, has already called an external service, such
+    /// Whether a run of last resort, such as a node removal, has already called an external service, such
     /// as the URL that replaces the machine. Later changes to the node then result from that call, and are no reason to
     /// cancel the run.
     pub(in crate::cell) fn has_called_external_service(&self, run: &Run) -> bool {
-        self.subject_of_run(run).always_needs_approval(&run.plan)
+        self.subject_of_run(run).is_last_resort(&run.plan)
             && run.has_changed(|what| what == ChangeScope::Service)
     }
 
@@ -370,16 +370,15 @@ impl RunExecutor<'_> {
         {
             return Some(PREEMPTED_MESSAGE.to_owned()); // The run could not finish, and would block the more urgent repair.
         }
-        let always_needs_approval = run_subject.always_needs_approval(&run.plan);
+        let is_last_resort = run_subject.is_last_resort(&run.plan);
         if run.is_awaiting_approval() && run.incident.is_some() && !may_have_made_changes(run) {
             return None;
         }
         if self.draft.cell.has_called_external_service(run) {
             return None;
         }
-        let is_draining = always_needs_approval
-            && run_subject.about == RepairComponent::Node
-            && run.approval.is_some();
+        let is_draining =
+            is_last_resort && run_subject.about == RepairComponent::Node && run.approval.is_some();
         let why_drain_must_stop = || {
             self.guard_objections(run, /* omit_accepted */ true).or_else(|| {
                 self.name_blocked_repair(run, |other| other.priority < RepairPriority::Nodes)
@@ -398,7 +397,7 @@ impl RunExecutor<'_> {
             return None;
         }
         let has_node_recovered = run_subject.about == RepairComponent::Node
-            && run_subject.always_needs_approval(&run.plan)
+            && run_subject.is_last_resort(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
             && run_subject.component().has_recovered(&self.draft.cell, None, &run_subject.subject)
             && !self.has_node_problem(run);

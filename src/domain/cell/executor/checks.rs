@@ -85,18 +85,18 @@ impl RunExecutor<'_> {
                 )));
             }
         };
-        self.evaluate_rule(run, (&at.path, at.step.timeout), &subject, |facts| {
+        self.evaluate_safety_checks(run, (&at.path, at.step.timeout), &subject, |facts| {
             check.evaluate(facts)
         })
     }
 
-    /// Evaluates `rule` for the step at `path`. `None` while evidence is being collected.
-    pub(super) fn evaluate_rule<T>(
+    /// Evaluates `checks` for the step at `path`. `None` while evidence is being collected.
+    pub(super) fn evaluate_safety_checks<T>(
         &mut self,
         run: &Run,
         (path, timeout): (&Path, Duration),
         subject: &CheckSubject,
-        rule: impl Fn(&SafetyCheckInput<'_>) -> Result<T, UnmetCheck>,
+        checks: impl Fn(&SafetyCheckInput<'_>) -> Result<T, UnmetCheck>,
     ) -> Option<Result<T, Failure>> {
         let now = self.draft.now;
         let new_evaluation = || {
@@ -113,7 +113,7 @@ impl RunExecutor<'_> {
         {
             let cell = &self.draft.cell;
             let kubernetes = cell.last_kubernetes_observation();
-            let outcome = rule(&SafetyCheckInput {
+            let outcome = checks(&SafetyCheckInput {
                 run,
                 history: &history,
                 cluster: cell.inventory(),

@@ -234,7 +234,7 @@ impl RunExecutor<'_> {
         // for that expression to become true.
         if !self.work.waits.contains_key(&WaitKey::Verify) {
             let checks = safety::checks_before_success(run);
-            let passed = self.evaluate_rule(
+            let passed = self.evaluate_safety_checks(
                 run,
                 (&Path::root(), CHECK_TIMEOUT),
                 &CheckSubject::default(),

@@ -53,8 +53,8 @@ impl<'c> RunSubject<'c> {
         self.response.map_or_else(decision::no_guards, |response| response.guards.clone())
     }
 
-    /// Whether the response's rung asks in every cluster mode, which marks a playbook that is only a last resort.
-    pub(in crate::cell) fn always_needs_approval(&self, plan: &Plan) -> bool {
+    /// Whether the playbook is only a last resort, which the response marks by a rung that asks in every cluster mode.
+    pub(in crate::cell) fn is_last_resort(&self, plan: &Plan) -> bool {
         self.has_rung_with_mode(plan, Mode::Propose)
     }
 

@@ -218,7 +218,7 @@ pub fn discard_untrusted_readings(
             let report = format!("{report} on {host}");
             mark_unknown(&mut readings.data, UnknownReadingCause::Unmounted, report);
         }
-        apply_data_trust(&mut readings.data, trust.data.as_ref(), &host);
+        assess_missing_data(&mut readings.data, trust.data.as_ref(), &host);
     }
     if let Some(report) = unconfirmed {
         (evidence.quorum_read, evidence.read_error) = (None, Some(report));
@@ -344,7 +344,7 @@ fn mark_replacement_volume_empty(
 
 /// Records which permanent loss missing data would prove. If data is missing and that proves nothing, changes the
 /// reading to unknown.
-fn apply_data_trust(
+fn assess_missing_data(
     reading: &mut Reading<DataDirReading>,
     trust: Option<&SourceTrust<Vec<Volume>>>,
     host: &HostName,

@@ -432,7 +432,7 @@ impl VerdictTable<'_> {
         if outside.is_empty() || voters.is_empty() {
             return summary;
         }
-        format!("{summary}; not in the cluster: {}", join_names(&outside))
+        format!("{summary}; not in the cluster: {}", text::list(&outside))
     }
 
     /// The reason for `unknown` when members agree on a leader but no read proves that it can commit. Members with
@@ -456,7 +456,7 @@ impl VerdictTable<'_> {
             .filter(|(_, member)| member.named_leader.is_some() || member.has_leader);
         let reporters: Vec<_> = reporting.map(|(name, _)| name.clone()).collect();
         let why = self.read_error.map_or(String::new(), |why| format!(" ({why})"));
-        let (all, not_serving) = (join_names(&reporters), self.non_serving_members(&reporters));
+        let (all, not_serving) = (text::list(&reporters), self.non_serving_members(&reporters));
         match (reporters.as_slice(), not_serving.as_slice()) {
             ([], _) => None,
             ([one], []) => Some(format!(
@@ -562,7 +562,7 @@ impl VerdictTable<'_> {
         let permanent = down.iter().all(|name| self.members[name].state.permanence.is_some());
         let living = match alive.as_slice() {
             [] => "no voter is known to be alive".to_owned(),
-            some => format!("alive: {}", join_names(some)),
+            some => format!("alive: {}", text::list(some)),
         };
         let has_served = down.iter().any(|name| self.members[name].state.started != Some(false));
         let may_return = !permanent && has_served;
@@ -597,10 +597,6 @@ impl VerdictTable<'_> {
             |(why, sharing): &(&str, Vec<&str>)| format!("{} ({why})", text::list(sharing));
         reasons.iter().map(describe_group).collect::<Vec<_>>().join(", ")
     }
-}
-
-fn join_names(members: &[MemberName]) -> String {
-    text::list(members)
 }
 
 /// The quorum size for this number of voters.

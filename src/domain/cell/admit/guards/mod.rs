@@ -472,7 +472,7 @@ pub(in crate::cell) fn with_manual_run_facts<T>(
     }
     // Skip the time for which the subject must be unhealthy if the operator overrode it. Also skip it for a playbook
     // that always needs approval, such as a drain, which may be run on a healthy subject.
-    if is_overridden(Reason::Tolerance) || run_subject.always_needs_approval(plan) {
+    if is_overridden(Reason::Tolerance) || run_subject.is_last_resort(plan) {
         guards.tolerance = Duration::ZERO;
     }
     if is_overridden(Reason::Attempts) {

@@ -163,7 +163,8 @@ impl<'c> BudgetUsage<'c> {
     /// Why an unattended run that may disrupt `nodes` must stay in the queue. `None` if there is room, or if waiting
     /// would not help: the run then starts, and requests approval.
     pub(super) fn wait_for(&self, nodes: &BTreeSet<NodeName>) -> Option<Wait> {
-        let could_fit = !self.counted.is_empty() && nodes.len() <= self.cell.disruption_limit();
+        let could_fit =
+            !self.counted.is_empty() && nodes.len() <= self.cell.max_nodes_out_of_service();
         if nodes.is_empty() || !could_fit || self.trips_breaker(nodes) {
             return None;
         }
@@ -225,7 +226,7 @@ impl<'c> BudgetUsage<'c> {
             )
         };
         let all = || self.counted.values().chain(&not_yet_counted);
-        let limit = self.cell.disruption_limit();
+        let limit = self.cell.max_nodes_out_of_service();
         if !nodes.is_empty() && all().count() > limit {
             return Some(BudgetShortage::Nodes { zone: None, limit, used: used_by(&|_| true) });
         }
@@ -260,7 +261,7 @@ impl Cell {
         Some(self.last_kubernetes_observation()?.nodes.as_ref()?.nodes.len())
     }
 
-    fn disruption_limit(&self) -> usize {
+    fn max_nodes_out_of_service(&self) -> usize {
         self.inventory()
             .disruption_budget
             .nodes
@@ -278,7 +279,7 @@ impl Cell {
         let disruptions = &self.state.disruptions;
         DisruptionStatus {
             nodes: disruptions.nodes.keys().cloned().collect(),
-            limit: self.disruption_limit(),
+            limit: self.max_nodes_out_of_service(),
             last_hour: disruptions.recently_unattended(now).count(),
             hourly_limit: self.hourly_disruption_limit(),
             breaker: disruptions

@@ -185,7 +185,7 @@ impl Cell {
         mode: Mode,
     ) -> RunRequest {
         RunRequest {
-            always_asks: run_subject.always_needs_approval(plan),
+            always_asks: run_subject.is_last_resort(plan),
             is_unattended: mode == Mode::Auto,
             needs_attestation: plan.manual_or_scheduled.is_some() && plan.needs_attestation(),
             is_backup: plan.is_routine() && !plan.is_scheduled_upkeep(),

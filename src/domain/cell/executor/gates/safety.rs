@@ -24,13 +24,17 @@ impl StepGates<'_, '_> {
         if checks.is_empty() && member_needing_wal.is_none() {
             return Ok(None);
         }
-        let result =
-            self.executor.evaluate_rule(run, (&at.path, CHECK_TIMEOUT), &subject, |facts| {
+        let result = self.executor.evaluate_safety_checks(
+            run,
+            (&at.path, CHECK_TIMEOUT),
+            &subject,
+            |facts| {
                 checks.iter().try_for_each(|check| check.evaluate(facts))?;
                 let position =
                     member_needing_wal.map(|member| facts.read(SafetyRead::Wal(member.to_owned())));
                 Ok(position.transpose()?.and_then(Value::from_json))
-            });
+            },
+        );
         match result.ok_or(GateBlocked::Waiting)? {
             Ok(position) => {
                 self.executor.work.passed_safety_checks.insert(at.path.clone(), position.clone());
