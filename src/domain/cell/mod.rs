@@ -146,8 +146,6 @@ struct VoterAbsence {
     running_since: Option<Time>,
     /// Whether its host answers.
     has_host: bool,
-    /// Whether a verdict has confirmed the absence.
-    is_proven: bool,
 }
 
 /// A cell's probe state: the latest results, the schedule, and the requests in flight.
@@ -169,6 +167,8 @@ pub struct ProbeState {
     reported_as_replaced: BTreeSet<MemberName>,
     /// The voters that do not follow the leader.
     absences: BTreeMap<MemberName, VoterAbsence>,
+    /// When the members that are down were first found to have exited.
+    exit_times: crate::etcd::probe::scrape_age::ExitTimes,
     /// When a probe last found a voter stopped that the previous probe had not found stopped.
     voter_stopped_at: Option<Time>,
     /// When a probe was last asked to hash the keys, and the last known revision at that time.
@@ -265,6 +265,7 @@ impl Cell {
             foreign: BTreeMap::new(),
             reported_as_replaced: BTreeSet::new(),
             absences: BTreeMap::new(),
+            exit_times: crate::etcd::probe::scrape_age::ExitTimes::default(),
             voter_stopped_at: None,
             warnings: Box::default(),
             config_hashes: Arc::default(),

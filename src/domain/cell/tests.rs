@@ -20,8 +20,8 @@ use crate::{
         verdict::{
             Quorum,
             fixtures::{
-                NOW, VerdictCase, empty_case, last_known_state, quorum_read_of, running_member,
-                stopped_member,
+                MemberReadingsBuilder, NOW, VerdictCase, empty_case, last_known_state,
+                quorum_read_of, running_member, stopped_member, unknown_member,
             },
         },
     },
@@ -329,19 +329,56 @@ fn rolled_back_majority_stays_untrusted() {
     }
 }
 
-#[test]
-fn absence_starts_before_prometheus_confirms_it() {
-    let serving = running_member(100).with_leader("m1");
-    let healthy = empty_case()
-        .with_members(&ALL_MEMBERS, &serving)
-        .with_quorum_read(quorum_read_of(&ALL_MEMBERS, 100));
-    let stopped = |up| healthy.clone().with_member("m3", stopped_member().with_prometheus_up(up));
+/// A probe at `seconds` in which `m2` and `m3` have these readings, and Prometheus last scraped them at `scraped`.
+fn probe_with_scrape(
+    cell: &Cell,
+    readings: &MemberReadingsBuilder,
+    seconds: i64,
+    scraped: i64,
+) -> Cell {
     let at = |seconds: i64| Time(NOW.0 + seconds * 1000);
-    let absent =
-        |cell: &Cell| cell.probes.voters_absent_for(Duration::from_secs(30), at(40)).count();
-    let (cell, _) = apply_probe(&probed_cell(), &healthy, NOW);
-    let (cell, _) = apply_probe(&cell, &stopped(true), at(10));
-    assert_eq!(absent(&cell), 0, "the last scrape still contradicts the host");
-    let (cell, _) = apply_probe(&cell, &stopped(false), at(40));
-    assert_eq!(absent(&cell), 1);
+    let mut readings = readings.clone().with_prometheus_up(true);
+    (readings.0.client.at, readings.0.process.at) = (at(seconds), at(seconds));
+    readings.0.up.at = at(scraped);
+    let case =
+        empty_case().with_member("m1", running_member(100)).with_members(&["m2", "m3"], &readings);
+    apply_probe(cell, &case, at(seconds)).0
+}
+
+fn healthy_cell() -> Cell {
+    let healthy = empty_case()
+        .with_members(&ALL_MEMBERS, &running_member(100).with_leader("m1"))
+        .with_quorum_read(quorum_read_of(&ALL_MEMBERS, 100));
+    apply_probe(&probed_cell(), &healthy, NOW).0
+}
+
+#[test]
+fn only_a_scrape_after_the_exit_contradicts_it() {
+    let mut cell = healthy_cell();
+    for (seconds, scraped, is_lost) in
+        [(10, 5, Some(true)), (30, 5, Some(true)), (40, 35, None), (60, 35, None)]
+    {
+        cell = probe_with_scrape(&cell, &stopped_member(), seconds, scraped);
+        let judgement = &cell.last_observation().unwrap().judgement;
+        assert_eq!(judgement.is_lost(), is_lost, "after {seconds} s: {}", judgement.reason);
+    }
+}
+
+#[test]
+fn each_exit_outdates_the_scrapes_before_it() {
+    let cell = probe_with_scrape(&healthy_cell(), &stopped_member(), 10, 5);
+    let cell = probe_with_scrape(&cell, &running_member(100), 40, 35);
+    let cell = probe_with_scrape(&cell, &stopped_member(), 50, 35);
+    assert_eq!(cell.last_observation().unwrap().judgement.is_lost(), Some(true));
+}
+
+#[test]
+fn old_scrape_never_makes_a_member_appear_to_run() {
+    // A timeout does not show that the member has exited, so the scrape still counts.
+    for (readings, may_run) in [(stopped_member(), false), (unknown_member(), true)] {
+        let cell = probe_with_scrape(&healthy_cell(), &readings.without_host_readings(), 10, 5);
+        let member = &cell.last_observation().unwrap().judgement.members["m3"];
+        assert!(!member.why.contains("appears to run"), "{}", member.why);
+        assert_eq!((member.alive, member.may_run), (None, may_run), "{}", member.why);
+    }
 }

@@ -54,6 +54,8 @@ pub(crate) struct ScrapeTarget {
     pub(crate) instances: Vec<String>,
     /// True if any of its fresh `up` series is 1.
     pub(crate) up: Result<bool, RequestFailure>,
+    /// If it is up, the time since that scrape.
+    pub(crate) age: Duration,
 }
 
 /// The scrape target of each member.
@@ -98,7 +100,7 @@ pub(crate) async fn find_targets(
             }
             Err(no_target_failure(member, endpoint, cluster))
         });
-        targets.insert(member.name.clone(), ScrapeTarget { instances, up });
+        targets.insert(member.name.clone(), ScrapeTarget { instances, up, age: up_age(&own, now) });
     }
     if !unmatched.is_empty() {
         let found = match_by_id_or_address(client, endpoint, cluster, &unmatched, ids, now);
@@ -131,6 +133,13 @@ fn judge_up(series: &[&PrometheusSeries], now: f64) -> Option<Result<bool, Reque
     }
     let readings = series.iter().map(|one| latest_up_if_fresh(&one.values, now));
     readings.max_by_key(|up| up.as_ref().ok().copied())
+}
+
+/// The age of the newest of these series that is up. Zero if none is.
+fn up_age(series: &[&PrometheusSeries], now: f64) -> Duration {
+    let up = series.iter().filter(|one| latest_up_if_fresh(&one.values, now) == Ok(true));
+    let ages = up.filter_map(|one| Some(now - one.values.last()?.0));
+    ages.map(|age| Duration::try_from_secs_f64(age).unwrap_or_default()).min().unwrap_or_default()
 }
 
 fn ambiguity_failure(label: &str) -> RequestFailure {
@@ -379,6 +388,7 @@ mod tests {
         let client = http::client(TrustedCas::Nobody, Duration::from_secs(20)).await.unwrap();
         let up = find_targets(&client, &endpoint, &cluster, &MemberIds::new()).await.unwrap();
         assert_eq!(up["m1"].up, Ok(true));
+        assert!((3..8).contains(&up["m1"].age.as_secs()), "{:?}", up["m1"].age);
         assert_eq!(
             up["m2"].up.as_ref().unwrap_err().cause,
             UnknownReadingCause::Stale,

@@ -47,29 +47,14 @@ const PROMETHEUS_LOOKBACK: Duration = Duration::from_hours(1);
 const STATE_PERSIST_INTERVAL: Duration = Duration::from_mins(1);
 
 impl ProbeState {
-    /// Updates which voters do not follow the leader. A voter for which that is unknown keeps its state. Its timer
-    /// still starts once its host reports no process, because Prometheus confirms that up to a scrape interval later.
+    /// Updates which voters do not follow the leader. A voter for which that is unknown keeps its state.
     fn update_voter_absences(&mut self, probe: &Observation, now: Time) {
         let judgement = &probe.judgement;
         self.absences.retain(|name, _| judgement.voters.contains(name));
         let members = judgement.voters.iter();
         let members = members.filter_map(|name| Some((name, judgement.members.get(name)?)));
         for (name, member) in members {
-            let Some(follows) = member.follows else {
-                let process = probe.evidence.members.get(name).and_then(|it| it.process.value());
-                if !member.serving && process.is_some_and(Option::is_none) {
-                    let absence = VoterAbsence {
-                        since: now,
-                        running_since: None,
-                        has_host: true,
-                        is_proven: false,
-                    };
-                    self.absences.entry(name.clone()).or_insert(absence);
-                } else if self.absences.get(name).is_some_and(|absence| !absence.is_proven) {
-                    self.absences.remove(name);
-                }
-                continue;
-            };
+            let Some(follows) = member.follows else { continue };
             let before = self.absences.remove(name);
             if follows {
                 continue;
@@ -82,7 +67,6 @@ impl ProbeState {
                 since: ongoing.map_or(now, |before| before.since),
                 running_since: (member.alive == Some(true)).then(|| running_since.unwrap_or(now)),
                 has_host: is_host_reachable,
-                is_proven: true,
             };
             self.absences.insert(name.clone(), updated);
         }
@@ -110,7 +94,7 @@ impl ProbeState {
         now: Time,
     ) -> impl Iterator<Item = &str> {
         let has_lasted = move |(_, absence): &(&MemberName, &VoterAbsence)| {
-            absence.is_proven && now.since(absence.running_since.unwrap_or(absence.since)) >= span
+            now.since(absence.running_since.unwrap_or(absence.since)) >= span
         };
         self.absences.iter().filter(has_lasted).map(|(name, _)| name.as_str())
     }
@@ -273,6 +257,7 @@ impl Observer<'_> {
             return; // The probe is outdated, and the next one is already due.
         }
         self.draft.adopt_discovered_members(&result.evidence);
+        self.draft.cell.probes.exit_times.update(&result.evidence);
         let mut probe = self.assess_evidence(result.evidence.clone());
         self.draft.forget_replaced_members(&probe.judgement);
         let needs_full_probe = result.is_shallow && !probe.judgement.is_healthy();
@@ -387,6 +372,7 @@ impl Observer<'_> {
     /// Computes the verdict, allowing for the members that the open run has taken down.
     pub(in crate::cell) fn assess_evidence(&self, mut evidence: EtcdEvidence) -> Observation {
         let (cell, inventory) = (&self.draft.cell, self.draft.cell.inventory());
+        cell.probes.exit_times.discard_earlier_scrapes(&mut evidence);
         let has_answered = || {
             let has_api =
                 cell.last_kubernetes_observation().is_some_and(|it| it.servers.is_answering());

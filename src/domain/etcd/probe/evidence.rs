@@ -256,7 +256,8 @@ pub struct MemberEvidence {
     /// The member's data directory, as its host reports it.
     #[serde(deserialize_with = "crate::journal::legacy_text::data_reading")]
     pub data: Reading<DataDirReading>,
-    /// The Prometheus `up` value of the member's scrape target, if it is less than three scrape intervals old.
+    /// The Prometheus `up` value of the member's scrape target, if it is less than three scrape intervals old. The
+    /// time of a reading of 1 is that of the scrape.
     pub up: Reading<bool>,
     /// Whether its service is masked. Read only in full probes, and only if no process runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -274,10 +275,12 @@ impl MemberEvidence {
 
     /// Whether a port answers, even with a rejection, or Prometheus can scrape the member.
     pub fn shows_sign_of_life(&self) -> bool {
-        self.client.has_answered()
-            || self.peer.has_answered()
-            || self.metrics.has_answered()
-            || self.up.value() == Some(&true)
+        self.has_answering_port() || self.up.value() == Some(&true)
+    }
+
+    /// Whether a port answers quorate, even with a rejection.
+    pub(crate) fn has_answering_port(&self) -> bool {
+        self.client.has_answered() || self.peer.has_answered() || self.metrics.has_answered()
     }
 
     /// The reason why the client or metrics port rejects quorate, unless the status request succeeded.

@@ -13,6 +13,7 @@ mod permanence;
 mod promotion;
 pub mod quorum_reads;
 pub mod reading;
+pub(crate) mod scrape_age;
 pub(crate) mod source_config;
 pub mod source_history;
 pub mod source_trust;

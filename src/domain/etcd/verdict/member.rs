@@ -573,10 +573,12 @@ fn assess_unresponsive_member(
         );
     }
     if has_sign_of_life(readings) {
-        return (
-            MemberLiveness::Unknown,
-            "appears to run, but its client port is unresponsive".into(),
-        );
+        let why = if readings.up.value() == Some(&true) && !readings.has_answering_port() {
+            "unresponsive, but Prometheus's last scrape of it succeeded"
+        } else {
+            "appears to run, but its client port is unresponsive"
+        };
+        return (MemberLiveness::Unknown, why.into());
     }
     if let Some(why) = probe_not_sent_reason(readings) {
         return (MemberLiveness::Unknown, format!("quorate could not probe it: {why}"));

@@ -22,8 +22,8 @@
 //!
 //! A voter is down in any of these cases:
 //!
-//! - Its host reports no process, or an empty or missing data directory. No port answers, and Prometheus does not
-//!   report it as up.
+//! - Its host reports no process, or an empty or missing data directory. No port answers, and Prometheus has not
+//!   scraped it successfully since (`probe::scrape_age`).
 //! - It runs without its data: the directory is empty or missing and it does not answer, or its store is back at
 //!   revision 1, or its directory was recreated and has not reached the last known revision.
 //! - No port answers, its host cannot say whether it runs, and Prometheus reports it as down.

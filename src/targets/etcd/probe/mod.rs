@@ -580,9 +580,10 @@ pub(crate) async fn fetch_member_status(
 /// Distributes the result of the single Prometheus `up` query to the members.
 fn assign_up_readings(members: &mut EvidenceByMember, up: &Reading<ScrapeTargets>) {
     for (name, member) in members {
-        let own = up.value().and_then(|all| Some(&all.get(name)?.up));
-        member.up = match (own, &up.answer) {
-            (Some(Ok(up_now)), _) => Reading::known(*up_now, up.at, up.took_ms),
+        let target = up.value().and_then(|all| all.get(name));
+        let scraped_at = up.at.before(target.map_or_default(|target| target.age));
+        member.up = match (target.map(|target| &target.up), &up.answer) {
+            (Some(Ok(is_up)), _) => Reading::known(*is_up, scraped_at, up.took_ms),
             (Some(Err(silence)), _) => {
                 Reading::unknown(silence.cause, silence.detail.clone(), up.at, up.took_ms)
             }

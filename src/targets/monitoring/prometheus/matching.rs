@@ -16,6 +16,7 @@ use futures::future::{join_all, try_join};
 use super::{
     PrometheusSeries, REPLICA_LABELS, SCRAPE_FAILURE_ADVICE, ScrapeTarget, ScrapeTargets,
     ambiguity_failure, any_of, judge_up, latest_up_if_fresh, query_series, query_up, selector,
+    up_age,
 };
 use crate::net::{
     dns,
@@ -154,6 +155,7 @@ fn choose_target(
         return Some(ScrapeTarget {
             instances: Vec::new(),
             up: Err(ambiguity_failure("instance")),
+            age: Duration::ZERO,
         });
     }
     let was_scraped = candidates.iter().any(|one| {
@@ -166,7 +168,7 @@ fn choose_target(
         let detail = format!("Prometheus cannot scrape {instance}. {SCRAPE_FAILURE_ADVICE}");
         Err(RequestFailure::new(UnknownReadingCause::UntrustedSource, detail))
     };
-    Some(ScrapeTarget { instances: vec![instance.to_owned()], up })
+    Some(ScrapeTarget { instances: vec![instance.to_owned()], up, age: up_age(&own, now) })
 }
 
 /// Whether `other` was scraped from the target of the series `up`.
