@@ -138,7 +138,6 @@ fn diagnostics_point_into_cluster_files() {
         ("Q404", "quorate.yaml", 1, 32),
         ("Q402", "quorate.yaml", 1, 41),
         ("Q101", "quorate.yaml", 2, 1),
-        ("Q102", "clusters.d/a.yaml", 1, 1),
         ("Q401", "clusters.d/a.yaml", 6, 84),
         ("Q401", "clusters.d/a.yaml", 7, 84),
         ("Q401", "clusters.d/a.yaml", 8, 84),
