@@ -78,6 +78,12 @@ impl KubeRequestError {
         details.is_some_and(|details| details.causes.iter().any(|cause| cause.reason == reason))
     }
 
+    /// The message of an admission webhook that refused the request.
+    pub(super) fn webhook_refusal(&self) -> Option<&str> {
+        let status = self.status.as_deref().filter(|status| is_from_webhook(status))?;
+        Some(&status.message)
+    }
+
     /// Whether the object does not exist.
     pub(super) fn is_not_found(&self) -> bool {
         self.code() == 404
@@ -108,9 +114,17 @@ fn to_request_error(error: kube::Error, what: &str) -> KubeRequestError {
     KubeRequestError { failure: Failure::new(kind, message), status: Some(status) }
 }
 
-/// Whether the server is shedding load. An eviction that a disruption budget blocks has the same status code.
+/// Whether the server is shedding load. A disruption budget or a webhook can refuse with the same status code.
 fn is_throttled(status: &Status) -> bool {
-    status.code == 429 && !status.message.contains("disruption budget")
+    status.code == 429 && !status.message.contains("disruption budget") && !is_from_webhook(status)
+}
+
+/// Whether an admission webhook refused the request, or had to be asked and did not answer. A webhook chooses its own
+/// status code and reason, so only the API server's prefix of the message shows this.
+fn is_from_webhook(status: &Status) -> bool {
+    ["admission webhook \"", "Internal error occurred: failed calling webhook \""]
+        .iter()
+        .any(|prefix| status.message.starts_with(prefix))
 }
 
 /// A random delay before a patch is repeated, so that writers that collided do not collide again.

@@ -9,6 +9,7 @@ mod controllers;
 mod correlation;
 mod drain_obstacles;
 mod drains;
+mod eviction_webhooks;
 pub(crate) mod gitops;
 mod health_check_limits;
 mod health_checks;

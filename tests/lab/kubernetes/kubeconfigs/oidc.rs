@@ -1,22 +1,17 @@
 //! `auth-provider: oidc`, with an issuer that hands out a token which the API server accepts.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::net::Ipv4Addr;
 
 use axum::{
     Json, Router,
     routing::{get, post},
 };
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::json;
-use tokio::{
-    io::copy_bidirectional,
-    net::{TcpListener, TcpStream},
-};
-use tokio_rustls::TlsAcceptor;
 
 use super::{KubeconfigFixture, await_api_verdict};
 use crate::harness::{
     Certs, GENEROUS_TIMEOUT, LabKubernetes, block_on_shared_runtime, eventually_some,
+    traffic::https,
 };
 
 /// A JWT whose claims are `{"exp":1}`.
@@ -24,33 +19,14 @@ const EXPIRED_JWT: &str = "e30.eyJleHAiOjF9.e30";
 
 /// Serves the discovery document and the token endpoint over TLS. Returns the issuer's URL.
 async fn serve_oidc_issuer(certs: &Certs, id_token: String) -> String {
-    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let back = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, inner) =
-        (format!("https://{}", front.local_addr().unwrap()), back.local_addr().unwrap());
-    let (discovery, token) =
-        (json!({"token_endpoint": format!("{url}/token")}), json!({"id_token": id_token}));
-    let routes = Router::new()
-        .route("/.well-known/openid-configuration", get(move || async { Json(discovery) }))
-        .route("/token", post(move || async { Json(token) }));
-    tokio::spawn(axum::serve(back, routes).into_future());
-    let chain = vec![CertificateDer::from_pem_file(certs.file("server", "crt")).unwrap()];
-    let key = PrivateKeyDer::from_pem_file(certs.file("server", "key")).unwrap();
-    let tls = rustls::ServerConfig::builder_with_provider(quorate_targets::net::crypto::provider())
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(chain, key);
-    let acceptor = TlsAcceptor::from(Arc::new(tls.unwrap()));
-    tokio::spawn(async move {
-        while let Ok((client, _)) = front.accept().await {
-            let client = acceptor.accept(client);
-            tokio::spawn(async move {
-                copy_bidirectional(&mut client.await?, &mut TcpStream::connect(inner).await?).await
-            });
-        }
-    });
-    url
+    let routes = |url: &str| {
+        let (discovery, token) =
+            (json!({"token_endpoint": format!("{url}/token")}), json!({"id_token": id_token}));
+        Router::new()
+            .route("/.well-known/openid-configuration", get(move || async { Json(discovery) }))
+            .route("/token", post(move || async { Json(token) }))
+    };
+    https::serve(certs, routes).await
 }
 
 #[test]

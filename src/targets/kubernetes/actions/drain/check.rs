@@ -27,7 +27,7 @@ const CONCURRENCY: usize = 8;
 pub(in crate::kubernetes::actions) fn action() -> Action {
     let spec = ActionSpec::read_only(
         "kubernetes.check_drain",
-        "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget blocks, or is empty. `runs_quorate` is true if quorate's own pod is on the node.",
+        "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget or an admission webhook blocks, or is empty. `runs_quorate` is true if quorate's own pod is on the node.",
     )
     .with_args(vec![node_arg(), drain::allow_arg()])
     .with_output(Type::record([("at_risk", Type::list(Type::Str)), ("warning", Type::Str), ("runs_quorate", Type::Bool)]))

@@ -1,8 +1,8 @@
 //! `kubernetes.drain` evicts a node's pods within their disruption budgets.
 //!
-//! Every pod is checked before any is evicted. If a budget blocks an eviction, the drain waits until the step times
-//! out, and the error names that budget. Pods of an unresponsive kubelet never terminate. They are reported but not
-//! force-deleted, because they may still be running.
+//! Every pod is checked before any is evicted. If a budget or an admission webhook refuses an eviction, the drain
+//! repeats it until the step times out, and the error names the obstacle. Pods of an unresponsive kubelet never
+//! terminate. They are reported but not force-deleted, because they may still be running.
 //!
 //! A retry continues the same drain: the timeout runs from the first try, and the drain remembers whether the node was
 //! cordoned then.
@@ -160,7 +160,7 @@ struct DrainProgress {
     was_cordoned: bool,
     /// The pods still on the node, by UID, because a new pod may reuse a name.
     left: BTreeMap<String, DrainPod>,
-    /// The UIDs of the pods that were evicted or were already terminating.
+    /// The UIDs of the pods that were evicted, or that someone else has deleted.
     evicting: BTreeSet<String>,
     /// The number of pods evicted by this attempt.
     evicted: usize,
@@ -176,7 +176,7 @@ pub(super) enum EvictionOutcome {
     Taken,
     /// The pod no longer exists.
     Gone,
-    /// The eviction was refused for now, for example by a disruption budget.
+    /// The eviction was refused for now, for example by a disruption budget or an admission webhook.
     Blocked(String),
     /// There was no clear response, so the pod may or may not have been evicted.
     Unclear(String),
@@ -283,6 +283,9 @@ impl DrainProgress {
                     (!at_first.is_terminating()).then(|| began.elapsed()),
                 )
             });
+            // A webhook may go on refusing the eviction of a pod that its operator has deleted.
+            let terminating = there.iter().filter(|pod| pod.is_terminating());
+            self.evicting.extend(terminating.map(|pod| pod.metadata.uid.clone()));
             let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
             self.left.retain(|uid, _| there.contains(uid.as_str()));
             if self.left.is_empty() {
@@ -378,7 +381,7 @@ fn abbreviate_list(all: &[String]) -> String {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EvictionMode {
     Real,
-    /// The server checks permissions and disruption budgets, and changes nothing.
+    /// The server checks permissions, disruption budgets and admission webhooks, and changes nothing.
     DryRun,
 }
 
@@ -409,6 +412,10 @@ pub(super) async fn evict(
         Ok(_) => return Ok(EvictionOutcome::Taken),
         Err(refusal) => refusal,
     };
+    // Some webhooks refuse every eviction, and take it as the signal for their operator to move the pod.
+    if let Some(message) = refusal.webhook_refusal() {
+        return Ok(EvictionOutcome::Blocked(message.to_owned()));
+    }
     match refusal.code() {
         404 => Ok(EvictionOutcome::Gone),
         // The pod was replaced, its budget changed or the server is busy. The next pod list shows the outcome.
