@@ -61,7 +61,7 @@ pub enum MappingCheck {
         /// The system UUID, as the controller reports it.
         system_uuid: Uuid,
     },
-    /// The controller reports a machine that is on, but one of the two does not identify it.
+    /// One of the two does not identify the machine.
     Unidentified,
     /// The controller reports another machine.
     Mismatched {
@@ -79,20 +79,29 @@ impl PowerReading {
     /// Compares the host with its controller's report. `None` unless both answered and the power is not changing.
     pub fn check_mapping(&self) -> Option<MappingCheck> {
         let (status, host) = (self.controller.as_ref().ok()?, self.host?);
-        let mismatch = |why: String| MappingCheck::Mismatched { why };
-        let mut own = host.system_uuid.into_iter().chain(host.machine_id);
-        Some(match (status.state, status.system_uuid, host.system_uuid) {
-            (PowerState::Changing, ..) => return None,
-            (PowerState::Off, ..) => mismatch(
-                "the controller reported its machine as off while the host answered".into(),
-            ),
-            (_, Some(system_uuid), _) if is_placeholder(system_uuid) => MappingCheck::Unidentified,
-            (_, Some(system_uuid), _) if own.any(|id| is_same_system(id, system_uuid)) => {
+        match status.state {
+            PowerState::Changing => None,
+            PowerState::Off => Some(MappingCheck::Mismatched {
+                why: "the controller reported its machine as off while the host answered".into(),
+            }),
+            PowerState::On => Some(host.compare(status.system_uuid)),
+        }
+    }
+}
+
+impl HostIdentity {
+    /// Compares this identity with the system UUID that a controller reports.
+    pub fn compare(self, reported: Option<Uuid>) -> MappingCheck {
+        let mut own = self.system_uuid.into_iter().chain(self.machine_id);
+        match (reported.filter(|id| !is_placeholder(*id)), self.system_uuid) {
+            (Some(system_uuid), _) if own.any(|id| is_same_system(id, system_uuid)) => {
                 MappingCheck::Matched { system_uuid }
             }
-            (_, Some(reported), Some(own)) => mismatch(describe_mismatch(reported, own)),
-            (_, None, _) | (_, _, None) => MappingCheck::Unidentified,
-        })
+            (Some(reported), Some(own)) => {
+                MappingCheck::Mismatched { why: describe_mismatch(reported, own) }
+            }
+            (None, _) | (_, None) => MappingCheck::Unidentified,
+        }
     }
 }
 

@@ -12,6 +12,8 @@ use crate::inventory::{Cluster, Host, Transport};
 pub const NAME_PLACEHOLDER: &str = "${node}";
 /// The placeholder for the node's IP address in the template's command.
 pub const ADDRESS_PLACEHOLDER: &str = "${address}";
+/// The label whose value `false` declares that a node has no power controller.
+pub const POWER_LABEL: &str = "quorate.dev/power";
 
 /// Whether the host template in `kubernetes.nodes` applies to a node. It never applies to control plane nodes: they may
 /// run etcd voters, so the inventory must list them.
@@ -39,6 +41,7 @@ pub fn host_from_template(cluster: &Cluster, name: &str, node: &Node) -> Option<
         .filter(|_| host_template_applies(cluster, name, node))?
         .clone();
     let power = cluster.node_power.get(name).or(host.power.as_deref());
+    let power = power.filter(|_| !declares_no_controller(node));
     host.power =
         power.and_then(|power| power.for_node(name, node.provider_id.as_deref())).map(Box::new);
     host.address = first_ip_address(node).map(|address| address.to_string());
@@ -52,6 +55,11 @@ pub fn host_from_template(cluster: &Cluster, name: &str, node: &Node) -> Option<
         }
     }
     Some(host)
+}
+
+/// Whether a node's label exempts it from the template's `power`.
+pub fn declares_no_controller(node: &Node) -> bool {
+    node.labels.as_ref().and_then(|labels| labels.get(POWER_LABEL)) == Some("false")
 }
 
 fn first_ip_address(node: &Node) -> Option<IpAddr> {

@@ -82,7 +82,9 @@ impl<'a> Controller<'a> {
                 })
             }
         };
-        if let Some(login) = Login::of(self.power).await.filter(|_| result.is_ok()) {
+        if result.is_ok()
+            && let Ok(login) = Login::of(self.power).await
+        {
             login.record_success(); // A probe may have taken the state in between for a rejected login.
         }
         result.map_err(|mut failure| {
@@ -110,7 +112,7 @@ impl<'a> Controller<'a> {
         &mut self,
         limit: Duration,
     ) -> Result<ControllerStatus, Failure> {
-        let Some(login) = Login::of(self.power).await else { return self.read(limit).await };
+        let login = Login::of(self.power).await?;
         login.check()?;
         let status = self.read(limit).await;
         match &status {

@@ -37,8 +37,8 @@ fn rejections() -> MutexGuard<'static, BTreeMap<Login, Rejection>> {
 }
 
 impl Login {
-    /// `None` if a secret cannot be read, in which case no login is tried.
-    pub(super) async fn of(power: &Power) -> Option<Self> {
+    /// Fails if a secret cannot be read.
+    pub(super) async fn of(power: &Power) -> Result<Self, Failure> {
         let files: Vec<&Path> = match &power.driver {
             PowerDriver::Redfish(settings) => vec![settings.password_file.as_path()],
             PowerDriver::FenceAgent(agent) => {
@@ -47,9 +47,9 @@ impl Login {
         };
         let mut digest = Sha256::new_with_prefix(format!("{:?}", power.driver));
         for file in files {
-            digest.update(read_secret(file).await.ok()? + "\n");
+            digest.update(read_secret(file).await? + "\n");
         }
-        Some(Self(digest.finalize().into()))
+        Ok(Self(digest.finalize().into()))
     }
 
     /// Repeats the last rejection until its backoff is over.

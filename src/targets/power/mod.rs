@@ -14,7 +14,10 @@ mod tests;
 use std::path::Path;
 
 use self::controller::{Controller, STATUS_TIMEOUT};
-use crate::{host::identity::read_identity, net::tls_files};
+use crate::{
+    host::identity::read_identity,
+    net::tls_files::{self, CredentialError},
+};
 use quorate_domain::{
     base::{id::HostName, secret::SecretFormat},
     host::power::{PowerReading, PowerState},
@@ -58,9 +61,16 @@ pub(crate) async fn probe(cluster: &Cluster, host: &HostName, identify: bool) ->
 }
 
 /// Reads a controller's password. It must be a single line, because a wrong guess could lock the account.
+///
+/// A failure is never `Denied`, which means that the controller has rejected a login.
 async fn read_secret(file: &Path) -> Result<String, Failure> {
     let secret = tls_files::read_secret(file, SecretFormat::Password).await;
-    let secret = secret.map_err(|error| Failure::new(ErrorKind::Denied, error.to_string()))?;
+    let secret = secret.map_err(|error| {
+        let is_slow =
+            matches!(&error, CredentialError::Read(failure) if failure.kind == ErrorKind::Timeout);
+        let kind = if is_slow { ErrorKind::Unavailable } else { ErrorKind::Invalid };
+        Failure::new(kind, error.to_string()).before_any_change()
+    })?;
     let secret = secret.trim().to_owned();
     if secret.is_empty() || has_line_break(&secret) {
         let message = format!("{} must hold the secret on exactly one line", file.display());

@@ -40,8 +40,8 @@ struct PoweredHost {
     provider_id: Option<String>,
     /// The node, if the host comes from the template.
     node: Option<Arc<Node>>,
-    /// Whether the node with the host's name is ready.
-    is_node_ready: bool,
+    /// Whether the node with the host's name is in service, so that its machine must be on.
+    is_in_service: bool,
 }
 
 /// The hosts that have each controller entry.
@@ -100,24 +100,26 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
     findings
 }
 
-fn is_ready(node: &Node) -> bool {
-    node.ready.as_ref().is_some_and(|condition| condition.is_true == Some(true))
+/// A cordoned node does not count: it stays ready for almost a minute after its machine was switched off.
+fn is_in_service(node: &Node) -> bool {
+    !node.cordoned && node.ready.as_ref().is_some_and(|condition| condition.is_true == Some(true))
 }
 
 fn listed_hosts(cluster: &Cluster, nodes: Option<&Nodes>) -> Vec<PoweredHost> {
     let powered = cluster.hosts.iter().filter_map(|(name, host)| {
         let (power, provider_id) = (host.power.as_deref()?.clone(), host.provider_id.clone());
-        let is_node_ready =
-            nodes.and_then(|all| all.get(name.as_str())).is_some_and(|node| is_ready(node));
-        Some(PoweredHost { name: name.clone(), power, provider_id, node: None, is_node_ready })
+        let is_in_service =
+            nodes.and_then(|all| all.get(name.as_str())).is_some_and(|node| is_in_service(node));
+        Some(PoweredHost { name: name.clone(), power, provider_id, node: None, is_in_service })
     });
     powered.collect()
 }
 
-/// The nodes to which the template applies: those for which it yields power control, and the names of the others.
+/// The nodes to which the template applies: those for which it yields power control, and the names of the others
+/// that should have it.
 fn discovered_hosts(cluster: &Cluster, nodes: &Nodes) -> (Vec<PoweredHost>, Vec<HostName>) {
     let (mut powered, mut unpowered) = (Vec::new(), Vec::new());
-    for (name, node) in nodes {
+    for (name, node) in nodes.iter().filter(|(_, node)| !discovered::declares_no_controller(node)) {
         let Some(host) = discovered::host_from_template(cluster, name.as_str(), node) else {
             continue;
         };
@@ -132,7 +134,7 @@ fn discovered_hosts(cluster: &Cluster, nodes: &Nodes) -> (Vec<PoweredHost>, Vec<
             power: *power,
             provider_id,
             node: Some(node.clone()),
-            is_node_ready: is_ready(node),
+            is_in_service: is_in_service(node),
         });
     }
     (powered, unpowered)
@@ -148,11 +150,13 @@ fn review_template<'a>(
     let (shared, distinct): (Vec<&PoweredHost>, Vec<&PoweredHost>) =
         discovered.iter().partition(|host| !hosts_sharing_entry(host, by_entry).is_empty());
     let mut problems = Vec::new();
-    if !unpowered.is_empty() {
+    if let Some(first) = unpowered.first() {
         problems.push(format!(
             "`kubernetes.nodes.power` yields no controller for {}, because a value for a placeholder is missing or is \
-             not a plain name. Check `spec.providerID` there, or add the node to `kubernetes.nodes.power.nodes`",
-            name_some(unpowered.iter())
+             not a plain name. Check `spec.providerID` there, or add the node to `kubernetes.nodes.power.nodes`. If it \
+             has no controller, run `kubectl label node {first} {}=false`",
+            name_some(unpowered.iter()),
+            discovered::POWER_LABEL
         ));
     }
     if !shared.is_empty() {
@@ -205,27 +209,39 @@ fn configuration_problem(
     })
 }
 
-/// Reads the controller, and then the host's identity: from its node if it was discovered, or else from its agent.
+/// Reads the controller, and then asks a listed host for its identity.
 async fn read_controller(cluster: &Cluster, host: &PoweredHost) -> PowerReading {
     let limit = STATUS_TIMEOUT.min(cluster.probe_timeout + CONTROLLER_MARGIN);
     let controller = Controller::new(&host.name, &host.power).status(limit).await;
-    let identity = match &host.node {
-        Some(node) => Some(HostIdentity { system_uuid: node.system_uuid, machine_id: None }),
-        None if controller.is_ok() => {
-            let identity = Box::pin(read_identity(cluster, &host.name));
-            timeout(cluster.probe_timeout, identity).await.ok().and_then(Result::ok)
-        }
-        None => None,
+    let identity = if host.node.is_none() && controller.is_ok() {
+        let identity = Box::pin(read_identity(cluster, &host.name));
+        timeout(cluster.probe_timeout, identity).await.ok().and_then(Result::ok)
+    } else {
+        None
     };
     PowerReading { controller: controller.map_err(|failure| failure.message), host: identity }
 }
 
 fn describe_reading(host: &PoweredHost, reading: &PowerReading) -> Result<String, String> {
-    let state = reading.controller.clone()?.state.label();
+    let status = reading.controller.clone()?;
     let entry = host.power.controller_and_machine();
+    if host.is_in_service && status.state == PowerState::Off {
+        return Err(format!(
+            "{entry} may belong to another machine: it reports its machine as off, but the node is ready. Correct the \
+             host's `power`"
+        ));
+    }
+    // A node keeps its system UUID while its machine is off, so having one does not show that the machine runs.
+    let mapping = match &host.node {
+        Some(node) => Some(
+            HostIdentity { system_uuid: node.system_uuid, machine_id: None }
+                .compare(status.system_uuid),
+        ),
+        None => reading.check_mapping(),
+    };
     let names_instance =
         host.provider_id.as_deref().is_some_and(|id| host.power.targets_instance(id));
-    let identity = match reading.check_mapping() {
+    let identity = match mapping {
         Some(MappingCheck::Mismatched { why }) => {
             return Err(format!(
                 "{entry} may belong to another machine: {why}. Correct the host's `power`"
@@ -233,22 +249,15 @@ fn describe_reading(host: &PoweredHost, reading: &PowerReading) -> Result<String
         }
         Some(MappingCheck::Matched { .. }) => "The system UUID matches",
         Some(MappingCheck::Unidentified) if names_instance => "The provider ID matches",
-        Some(MappingCheck::Unidentified) if host.power.is_verified => {
+        Some(MappingCheck::Unidentified) | None if host.power.is_verified => {
             "The mapping is declared as verified"
         }
         Some(MappingCheck::Unidentified) => {
             "Nothing identifies the machine, so fencing needs approval unless you check the mapping and set \
              `verified: true`"
         }
-        None if host.is_node_ready && reading.state() == Some(PowerState::Off) => {
-            return Err(format!(
-                "{entry} may belong to another machine: it reports its machine as off, but the node is ready. Correct \
-                 the host's `power`"
-            ));
-        }
-        None if host.power.is_verified => "The mapping is declared as verified",
         None if reading.host.is_some() => "Its identity is checked once the state has settled",
         None => "Its identity was not checked, because the host did not report it",
     };
-    Ok(format!("{entry} reports the machine as {state}. {identity}"))
+    Ok(format!("{entry} reports the machine as {}. {identity}", status.state.label()))
 }

@@ -363,6 +363,24 @@ async fn redfish_wrong_password_is_denied() {
 }
 
 #[tokio::test]
+async fn slow_password_file_starts_no_lockout() {
+    let (url, _service) = serve_redfish(1).await;
+    let fixture = Fixture::with_redfish(&url, Some("1"));
+    let file = fixture.dir.path().join("password");
+    fs::remove_file(&file).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    // The pipe serves the lockout's own read, and then blocks the driver's.
+    let pipe = file.clone();
+    std::thread::spawn(move || fs::write(pipe, PASSWORD));
+    let failure = fixture.status_failure().await;
+    fs::write(&file, PASSWORD).unwrap(); // Ends the blocked read.
+    fs::remove_file(&file).unwrap();
+    fs::write(&file, PASSWORD).unwrap();
+    assert_eq!(fixture.state_within(AMPLE).await, Ok(PowerState::On));
+    assert!(failure.may_be_transient() && failure.message.contains("not responding"), "{failure}");
+}
+
+#[tokio::test]
 async fn redirects_stay_at_the_origin() {
     let ((url, service), (other, _)) = (serve_redfish(1).await, serve_redfish(1).await);
     let fixture = Fixture::with_redfish(&url, None);

@@ -76,6 +76,12 @@ impl ConfigDir {
 }
 
 impl Findings {
+    /// Asserts that there is no check `what` of the subject `of`.
+    #[track_caller]
+    pub(super) fn assert_lacks(&self, (what, of): (&str, &str)) {
+        assert!(!self.0.iter().any(|one| one["what"] == what && one["of"] == of), "{:#?}", self.0);
+    }
+
     /// Asserts that the check `what` of the subject `of` passed or failed, with a text that contains `part`.
     #[track_caller]
     pub(super) fn assert_has(&self, (what, of): (&str, &str), is_ok: bool, part: &str) {

@@ -68,6 +68,11 @@ fn endless(_: &str) -> Response {
 
 /// An API server with the ready nodes `n1` and `n2`, and the `StatefulSet` `db/etcd`. Its other lists are empty.
 pub(super) fn api_server(target: &str) -> Response {
+    api_server_with_nodes(target, &[ready_node("n1"), ready_node("n2")])
+}
+
+/// Like `api_server`, with these nodes.
+pub(super) fn api_server_with_nodes(target: &str, nodes: &[Value]) -> Response {
     if target.contains("watch=true") {
         return endless(target);
     }
@@ -77,13 +82,13 @@ pub(super) fn api_server(target: &str) -> Response {
         let set = json!({"metadata": {"name": "etcd"}, "spec": {"template": pod}});
         return Json(set).into_response();
     }
-    let items = if path.ends_with("/nodes") { vec![node("n1"), node("n2")] } else { Vec::new() };
+    let items = if path.ends_with("/nodes") { nodes } else { &[] };
     let metadata = json!({"resourceVersion": "1"});
     Json(json!({"kind": "List", "apiVersion": "v1", "metadata": metadata, "items": items}))
         .into_response()
 }
 
-fn node(name: &str) -> Value {
+pub(super) fn ready_node(name: &str) -> Value {
     json!({
         "metadata": {"name": name, "uid": name},
         "spec": {"providerID": format!("lab:///rack7/i-{name}")},

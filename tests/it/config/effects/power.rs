@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use super::{
     doctor::{ANN_AUTHORIZATION, ConfigDir, Findings},
     members::single_member_entry,
-    mock::{MockServer, api_server, empty_list},
+    mock::{MockServer, api_server, api_server_with_nodes, empty_list, ready_node},
 };
 use crate::harness::TestApp;
 
@@ -82,6 +82,67 @@ async fn verified_stands_in_for_an_identity() {
         findings.assert_has(("power", "h1"), true, of_host);
         findings.assert_has(("power", "n1"), true, of_node);
     }
+}
+
+/// Checks the nodes of this API server, with these settings in `kubernetes.nodes`.
+async fn check_nodes(respond: fn(&str) -> Response, template: &Value) -> Findings {
+    let (dir, server) = (ConfigDir::new(), MockServer::start(respond).await);
+    dir.write_kubeconfig("kubeconfig", &server, &["lab"]);
+    dir.doctor(&json!({"kubernetes": {"kubeconfig": "kubeconfig", "nodes": template}})).await
+}
+
+#[tokio::test]
+async fn node_out_of_service_may_be_off() {
+    const SYSTEM_UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
+    let powered_off =
+        |_: &str| Json(json!({"PowerState": "Off", "UUID": SYSTEM_UUID})).into_response();
+    let nodes = |target: &str| {
+        let nodes = [
+            ("drained", true, "Unknown", SYSTEM_UUID),
+            ("just-drained", true, "True", SYSTEM_UUID),
+            ("dead", false, "Unknown", SYSTEM_UUID),
+            ("serving", false, "True", SYSTEM_UUID),
+            ("mistaken", true, "Unknown", "00112233-4455-6677-8899-000000000000"),
+        ];
+        let nodes = nodes.map(|(name, is_cordoned, ready, uuid)| {
+            let mut node = ready_node(name);
+            node["spec"]["unschedulable"] = json!(is_cordoned);
+            node["status"]["conditions"][0]["status"] = json!(ready);
+            node["status"]["nodeInfo"] = json!({"systemUUID": uuid});
+            node
+        });
+        api_server_with_nodes(target, &nodes)
+    };
+    let controller = MockServer::start(powered_off).await;
+    let template = json!({"power": redfish_power(&controller.url, "${node}")});
+    let findings = check_nodes(nodes, &template).await;
+    for name in ["drained", "just-drained", "dead"] {
+        findings.assert_has(("power", name), true, "as off. The system UUID matches");
+    }
+    findings.assert_has(("power", "serving"), false, "as off, but the node is ready");
+    findings.assert_has(("power", "mistaken"), false, "reports the system UUID");
+}
+
+#[tokio::test]
+async fn label_declares_that_a_node_has_no_controller() {
+    let nodes = |target: &str| {
+        let mut nodes = ["metal", "virtual", "virtual-without-id", "forgotten"].map(ready_node);
+        for node in &mut nodes[1..3] {
+            node["metadata"]["labels"] = json!({"quorate.dev/power": "false"});
+        }
+        for node in &mut nodes[2..] {
+            node["spec"] = json!({});
+        }
+        api_server_with_nodes(target, &nodes)
+    };
+    let controller = MockServer::start(powered_on).await;
+    let template = json!({"power": redfish_power(&controller.url, "${provider_id.last}")});
+    let findings = check_nodes(nodes, &template).await;
+    findings.assert_has(("power", "metal"), true, IS_ON);
+    findings.assert_has(("power", "c1"), false, "no controller for forgotten, because");
+    findings.assert_has(("power", "c1"), false, "quorate.dev/power=false");
+    findings.assert_lacks(("power", "virtual"));
+    assert!(!controller.has_request_to("virtual"));
 }
 
 /// Starts a controller with a self-signed certificate, which it writes to `controller.crt`. Returns its URL.
