@@ -7,6 +7,7 @@ pub(crate) mod dns;
 pub(crate) mod error_chain;
 pub mod expiry;
 pub mod http;
+pub(crate) mod liveness;
 pub(crate) mod peer;
 pub(crate) mod pinned;
 pub(crate) mod port_diagnosis;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Switch, fence_agent, lockout::Login, redfish::RedfishClient};
 use quorate_domain::{
@@ -87,13 +87,43 @@ impl<'a> Controller<'a> {
         {
             login.record_success(); // A probe may have taken the state in between for a rejected login.
         }
-        result.map_err(|mut failure| {
-            // The engine takes `denied` as proof that nothing was changed.
-            if failure.kind == ErrorKind::Denied && !failure.did_nothing {
-                failure.kind = ErrorKind::Unavailable;
-            }
+        result.map_err(|failure| {
+            let failure = if failure.did_nothing { failure } else { after_request(failure) };
             self.with_context(&format!("cannot switch {} {}", self.host, to.label()), failure)
         })
+    }
+
+    /// Asks the machine to shut down, and cuts its power if it is not off after `grace`. The power is cut at once if
+    /// the controller takes no such request. The fence agents' interface has none.
+    pub(super) async fn shut_down(
+        &mut self,
+        grace: Duration,
+        limit: Duration,
+    ) -> Result<(), Failure> {
+        let Driver::Redfish(client) = &mut self.driver else {
+            return self.switch(Switch::Off, limit).await;
+        };
+        let (began, grace) = (Instant::now(), grace.min(limit / 2));
+        let request = within(grace, Box::pin(client.request_shutdown())).await;
+        // A request that failed without a clear refusal may still take effect.
+        let may_be_shutting_down = !request.is_err_and(|failure| failure.did_nothing);
+        if may_be_shutting_down {
+            if self.read_back(Switch::Off, began + grace, false).await.is_ok() {
+                return Ok(());
+            }
+            sleep_until(began + grace).await; // A lasting error ends the reads early.
+        }
+        let forced = self.switch(Switch::Off, limit.saturating_sub(began.elapsed())).await;
+        forced
+            .map_err(|failure| if may_be_shutting_down { after_request(failure) } else { failure })
+    }
+
+    /// The shell command that asks the machine to shut down, if the driver can do that.
+    pub(super) fn shutdown_command(&self) -> Option<String> {
+        match &self.driver {
+            Driver::Redfish(client) => Some(client.shutdown_command()),
+            Driver::FenceAgent(_) => None,
+        }
     }
 
     /// The shell command that switches the machine. It contains no secret.
@@ -184,6 +214,14 @@ impl<'a> Controller<'a> {
         }
         Failure { message, ..failure }
     }
+}
+
+/// Marks a failure that follows a request which may take effect. The engine takes both `did_nothing` and `Denied` as
+/// proof that nothing was changed.
+fn after_request(failure: Failure) -> Failure {
+    let kind =
+        if failure.kind == ErrorKind::Denied { ErrorKind::Unavailable } else { failure.kind };
+    Failure { kind, did_nothing: false, ..failure }
 }
 
 async fn within<T>(

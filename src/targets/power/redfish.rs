@@ -34,6 +34,9 @@ const REDIRECTS_MAX: usize = 3;
 /// The most characters quoted of an error response.
 const QUOTED_CHARS_MAX: usize = 300;
 
+/// The reset type that asks the operating system to shut down.
+const SHUTDOWN_TYPES: &[&str] = &["GracefulShutdown"];
+
 /// A client for one system of a Redfish service.
 pub(super) struct RedfishClient<'a> {
     settings: &'a Redfish,
@@ -53,7 +56,17 @@ impl<'a> RedfishClient<'a> {
 
     /// Sends the reset request, unless the machine is already in that state.
     pub(super) async fn reset(&mut self, to: Switch) -> Result<(), Failure> {
-        let prepared = self.prepare_reset(to).await.map_err(Failure::before_any_change)?;
+        self.reset_with(to, reset_types(to)).await
+    }
+
+    /// Asks the operating system to shut down, unless the machine is off.
+    pub(super) async fn request_shutdown(&mut self) -> Result<(), Failure> {
+        self.reset_with(Switch::Off, SHUTDOWN_TYPES).await
+    }
+
+    /// Sends the first of these reset types that the system offers.
+    async fn reset_with(&mut self, to: Switch, types: &[&str]) -> Result<(), Failure> {
+        let prepared = self.prepare_reset(to, types).await.map_err(Failure::before_any_change)?;
         let Some((target, body)) = prepared else { return Ok(()) };
         let reply = self.send(Method::POST, &target, Some(&body)).await?;
         require_success(&reply, "the reset request").map_err(|failure| Failure {
@@ -63,6 +76,14 @@ impl<'a> RedfishClient<'a> {
     }
 
     pub(super) fn equivalent_command(&self, to: Switch) -> String {
+        self.reset_command(reset_types(to)[0])
+    }
+
+    pub(super) fn shutdown_command(&self) -> String {
+        self.reset_command(SHUTDOWN_TYPES[0])
+    }
+
+    fn reset_command(&self, reset_type: &str) -> String {
         let Redfish { url, system, username, ca_file, skips_verification, .. } = self.settings;
         let mut argv = vec!["curl".to_owned(), "--user".to_owned(), username.clone()];
         if *skips_verification {
@@ -73,27 +94,31 @@ impl<'a> RedfishClient<'a> {
         let system = system.as_deref().unwrap_or("<system>");
         argv.extend([
             "--json".to_owned(),
-            json!({"ResetType": reset_types(to)[0]}).to_string(),
+            json!({"ResetType": reset_type}).to_string(),
             format!("{url}{SYSTEMS_PATH}/{system}/Actions/ComputerSystem.Reset"),
         ]);
         format_shell_command(&argv)
     }
 
     /// The link and the body of the reset request. `None` if the machine is already in that state.
-    async fn prepare_reset(&mut self, to: Switch) -> Result<Option<(String, Json)>, Failure> {
+    async fn prepare_reset(
+        &mut self,
+        to: Switch,
+        types: &[&str],
+    ) -> Result<Option<(String, Json)>, Failure> {
         let system = self.read_system().await?;
         if parse_status(&system).is_ok_and(|status| status.state == to.state()) {
             return Ok(None);
         }
         let action = &system["Actions"]["#ComputerSystem.Reset"];
         let allowed = action["ResetType@Redfish.AllowableValues"].as_array();
-        let chosen = reset_types(to).iter().copied().find(|name| {
+        let chosen = types.iter().copied().find(|name| {
             allowed.is_none_or(|all| all.iter().any(|one| one.as_str() == Some(*name)))
         });
         let Some((target, reset_type)) = action["target"].as_str().zip(chosen) else {
             let message = format!(
                 "the system does not offer the reset type {}. Check the user's role, or use a fence agent",
-                reset_types(to).join(" or ")
+                types.join(" or ")
             );
             return Err(Failure::new(ErrorKind::Invalid, message));
         };

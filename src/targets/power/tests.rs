@@ -6,7 +6,7 @@ use std::{
     path::Path,
     process::Command,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use axum::{
@@ -251,6 +251,10 @@ struct MockService {
     /// The response to a reset request, which takes effect regardless.
     reset_status: StatusCode,
     resets: Vec<String>,
+    /// The state to which `GracefulShutdown` leads. `None` if that type is not offered.
+    state_after_shutdown: Option<&'static str>,
+    /// Whether the user may not cut the power.
+    denies_force_off: bool,
     /// If set, a path without a final slash is redirected to this origin, with that slash.
     redirects_to: Option<String>,
     rejected_logins: usize,
@@ -265,6 +269,8 @@ async fn serve_redfish(systems: usize) -> (String, SharedService) {
         systems,
         reset_status,
         resets,
+        state_after_shutdown: None,
+        denies_force_off: false,
         redirects_to: None,
         rejected_logins: 0,
     };
@@ -305,9 +311,11 @@ impl MockService {
                 (StatusCode::OK, json!({"Members": members}))
             }
             "/redfish/v1/Systems/1" => {
+                let mut types = vec!["ForceOn", "ForceOff"];
+                types.extend(self.state_after_shutdown.map(|_| "GracefulShutdown"));
                 let reset = json!({
                     "target": format!("{origin}/reset"),
-                    "ResetType@Redfish.AllowableValues": ["ForceOn", "ForceOff"],
+                    "ResetType@Redfish.AllowableValues": types,
                 });
                 let system = json!({
                     "PowerState": self.power_state,
@@ -319,7 +327,14 @@ impl MockService {
             "/reset" => {
                 let request: serde_json::Value = serde_json::from_str(body).unwrap();
                 let reset_type = request["ResetType"].as_str().unwrap();
-                self.power_state = if reset_type == "ForceOff" { "Off" } else { "On" };
+                self.power_state = match reset_type {
+                    "ForceOff" if self.denies_force_off => {
+                        return (StatusCode::FORBIDDEN, Json(json!({})));
+                    }
+                    "ForceOff" => "Off",
+                    "GracefulShutdown" => self.state_after_shutdown.unwrap(),
+                    _ => "On",
+                };
                 self.resets.push(reset_type.to_owned());
                 (self.reset_status, json!({}))
             }
@@ -339,6 +354,45 @@ async fn redfish_switches_with_allowed_types() {
     assert!(!fixture.run("power.off").await.unwrap().changed);
     assert!(fixture.run("power.on").await.unwrap().changed);
     assert_eq!(service.lock().unwrap().resets, ["ForceOff", "ForceOn"]);
+}
+
+async fn shut_down(fixture: &Fixture, grace: Duration) -> Result<(), Failure> {
+    let host = HostName::from(HOST);
+    Controller::of_host(&fixture.cluster, &host)?.shut_down(grace, AMPLE).await
+}
+
+#[tokio::test]
+async fn power_is_cut_unless_the_machine_shuts_down() {
+    let grace = Duration::from_secs(4);
+    for (state_after_shutdown, expected) in [
+        (Some("Off"), &["GracefulShutdown"][..]),
+        (Some("On"), &["GracefulShutdown", "ForceOff"][..]),
+        (Some("PoweringOff"), &["GracefulShutdown", "ForceOff"][..]),
+        (None, &["ForceOff"][..]),
+    ] {
+        let (url, service) = serve_redfish(1).await;
+        service.lock().unwrap().state_after_shutdown = state_after_shutdown;
+        let (fixture, began) = (Fixture::with_redfish(&url, None), Instant::now());
+        shut_down(&fixture, grace).await.unwrap();
+        assert!(expected.len() == 1 || began.elapsed() >= grace, "{state_after_shutdown:?}");
+        assert_eq!(fixture.state_within(AMPLE).await, Ok(PowerState::Off));
+        assert_eq!(service.lock().unwrap().resets, expected);
+    }
+}
+
+/// The engine rolls a run back from its point of no return if the failure says that nothing was done.
+#[tokio::test]
+async fn shutdown_request_is_the_point_of_no_return() {
+    for (state_after_shutdown, expected) in
+        [(None, (ErrorKind::Denied, true)), (Some("On"), (ErrorKind::Unavailable, false))]
+    {
+        let (url, service) = serve_redfish(1).await;
+        service.lock().unwrap().state_after_shutdown = state_after_shutdown;
+        service.lock().unwrap().denies_force_off = true;
+        let fixture = Fixture::with_redfish(&url, None);
+        let failure = shut_down(&fixture, Duration::from_secs(2)).await.unwrap_err();
+        assert_eq!((failure.kind, failure.did_nothing), expected, "{failure}");
+    }
 }
 
 #[tokio::test]

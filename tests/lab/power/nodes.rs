@@ -50,7 +50,7 @@ fn send_node_alert(quorate: &LabQuorate, name: &str, node: &str) {
     assert_eq!(answer.code, 200, "{}", answer.text);
 }
 
-/// A run of `node-fence` for a partitioned worker.
+/// A run of `node-fence` for a worker that has stopped reporting.
 struct FencingRun<'c> {
     cluster: &'c WorkerCluster<'c>,
     quorate: LabQuorate,
@@ -61,10 +61,21 @@ impl<'c> FencingRun<'c> {
     /// Cuts the pod's worker off, and waits until quorate asks to fence it. The pod keeps writing meanwhile.
     #[track_caller]
     fn await_request(cluster: &'c WorkerCluster<'c>, quorate: LabQuorate) -> Self {
+        let partition = || cluster.machines.hosts().disconnect(cluster.victim);
+        Self::await_request_after(cluster, quorate, partition)
+    }
+
+    /// Like `await_request`, with another fault of that worker.
+    #[track_caller]
+    fn await_request_after(
+        cluster: &'c WorkerCluster<'c>,
+        quorate: LabQuorate,
+        fault: impl FnOnce(),
+    ) -> Self {
         let mut fencing = Self { cluster, quorate, id: String::new() };
         let quorate = &fencing.quorate;
         await_workers_ready(quorate);
-        cluster.machines.hosts().disconnect(cluster.victim);
+        fault();
         await_node_verdict(quorate, &cluster.victim_name(), "unreachable");
         send_node_alert(quorate, "KubeNodeHeartbeatLost", &cluster.victim_name());
         await_nth_run(quorate, 1, "node-fence");
@@ -144,6 +155,24 @@ fn worker_is_fenced_without_a_transport() {
                 == 2
         });
         FencingRun::await_request(cluster, quorate).approve_and_finish(|_, _| {});
+        assert_eq!(cluster.controller.reset_types(), ["ForceOff", "On"]);
+    });
+}
+
+/// Without a transport, quorate sees what a preset does: its agent pod cannot be reached through a dead kubelet.
+#[test]
+#[ignore = "tier: full"]
+fn running_machine_is_shut_down_gracefully() {
+    with_workers("power::nodes::running_machine_is_shut_down_gracefully", |cluster| {
+        let power = cluster.controller.redfish_setting("${provider_id.last}");
+        let setup = cluster
+            .quorate_setup("node-fence")
+            .set("/clusters/0/kubernetes/nodes", json!({"power": power}));
+        let stop_kubelet =
+            || drop(cluster.machines.shell().run(cluster.victim, "systemctl stop kubelet"));
+        FencingRun::await_request_after(cluster, setup.start(), stop_kubelet)
+            .approve_and_finish(|_, _| {});
+        assert_eq!(cluster.controller.reset_types(), ["GracefulShutdown", "On"]);
     });
 }
 

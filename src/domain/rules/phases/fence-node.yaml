@@ -15,10 +15,11 @@ steps:
       kubernetes.cordon: {node: "${params.node}"}
       undo: [{kubernetes.uncordon: {node: "${params.node}"}}]
 
-    # The point of no return. A later failure leaves the machine off and parks the run, which pages.
+    # The point of no return. A later failure leaves the machine off and parks the run, which pages. A machine
+    # whose address answers may have lost only its kubelet, so it gets a minute to shut down.
     - name: power_off
       irreversible: true
-      power.off: {host: "${hosts.of_node(params.node)}"}
+      power.off: {host: "${hosts.of_node(params.node)}", shutdown: graceful}
       retry: {attempts: 3, delay: 2s, on: [timeout, unavailable]}
 
     # Refused if anything still answers at the node's address, because then the wrong machine was switched off. The

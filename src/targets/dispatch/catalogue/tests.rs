@@ -120,7 +120,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "kubernetes.uncordon(node) nodes; Rerun",
     "kubernetes.untaint(node, key, value?, effect) nodes; Rerun",
     "notify(text, severity?, channel?) nothing; Rerun",
-    "power.off(host) service; Rerun",
+    "power.off(host, shutdown?) service; Rerun",
     "power.on(host) service; Rerun",
     "power.status(host) nothing; Rerun",
     "prometheus.query(query) nothing; Rerun",

@@ -11,11 +11,13 @@ use super::{
 use crate::{
     clock::now,
     dispatch::{
-        action::{Action, ActionContext, required_arg},
+        action::{Action, ActionContext, optional_arg, required_arg},
         deadline::effect_time_remaining,
     },
+    net::liveness,
 };
 use quorate_domain::{
+    base::text,
     host::power::PowerState,
     rules::{
         action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
@@ -27,6 +29,10 @@ use quorate_domain::{
 const STATUS_ACTION_TIMEOUT: Duration = Duration::from_secs(45);
 /// The timeout of `power.off` and `power.on`. A cloud can take minutes to stop an instance.
 const SWITCH_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long a machine may take to shut down before its power is cut.
+const SHUTDOWN_GRACE: Duration = Duration::from_mins(1);
+/// How long to wait for an answer at a machine's address. Every fence of a dead machine takes this much longer.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long before the step's deadline to give up, so that the failure names the cause.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
@@ -71,8 +77,12 @@ async fn read_power(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 }
 
 fn power_off_action() -> Action {
-    let help = "Cuts a host's power without a shutdown. Succeeds only once its controller reports it as off.";
-    let spec = switch_spec("power.off", Role::PowerOff, help);
+    let help = "Switches a host off. Succeeds only once its controller reports it as off.";
+    let shutdown = "`none` (default) cuts the power at once. `graceful` first asks a Redfish controller for a shutdown \
+        if the host's address answers, and cuts the power after 60 seconds.";
+    let mut args = host_args();
+    args.push(optional_arg("shutdown", ArgType::Word(&["none", "graceful"]), shutdown));
+    let spec = switch_spec("power.off", Role::PowerOff, help).with_args(args);
     let act = async |on: ActionContext<'_>, before: &Value| switch(on, Switch::Off, before).await;
     Action::new(spec.disrupts_node().writes_survive_rollback(), act)
         .with_before_state(read_before_state)
@@ -82,14 +92,13 @@ fn power_off_action() -> Action {
 fn power_on_action() -> Action {
     let help = "Switches a host on. Succeeds once its controller reports it as on, without waiting for it to boot.";
     let act = async |on: ActionContext<'_>, before: &Value| switch(on, Switch::On, before).await;
-    Action::new(switch_spec("power.on", Role::PowerOn, help), act)
+    Action::new(switch_spec("power.on", Role::PowerOn, help).with_args(host_args()), act)
         .with_before_state(read_before_state)
         .with_commands(|on| commands(on, Switch::On))
 }
 
 fn switch_spec(name: &'static str, role: Role, help: &'static str) -> ActionSpec {
     ActionSpec::new(name, ChangeScope::Service, OnResume::Rerun, help)
-        .with_args(host_args())
         .with_output(Type::record([("at", Type::Time)]))
         .with_timeout(SWITCH_TIMEOUT)
         .with_role(role)
@@ -106,19 +115,40 @@ async fn switch(on: ActionContext<'_>, to: Switch, before: &Value) -> Result<Cal
     let was_done = before.get("state").and_then(Value::as_str) == Some(to.label());
     let is_done = was_done && controller.status(STATUS_TIMEOUT).await?.state == to.state();
     if !is_done {
-        let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
-        controller.switch(to, left.saturating_sub(DEADLINE_MARGIN)).await?;
+        let may_shut_down = is_graceful(on)
+            && controller.shutdown_command().is_some()
+            && address_responds(on).await?;
+        let left =
+            effect_time_remaining().unwrap_or(SWITCH_TIMEOUT).saturating_sub(DEADLINE_MARGIN);
+        if may_shut_down {
+            Box::pin(controller.shut_down(SHUTDOWN_GRACE, left)).await?;
+        } else {
+            controller.switch(to, left).await?;
+        }
     }
     let at = Value::Time(now().0);
     Ok(CallSuccess::new([("at", at)], !is_done))
 }
 
+fn is_graceful(on: ActionContext<'_>) -> bool {
+    on.call.text("shutdown") == Some("graceful")
+}
+
+async fn address_responds(on: ActionContext<'_>) -> Result<bool, Failure> {
+    let address = on.cluster.hosts.get(on.host()?).and_then(|host| host.address.as_deref());
+    let Some(address) = address else { return Ok(false) };
+    Ok(liveness::responds(address, ADDRESS_TIMEOUT).await)
+}
+
 fn commands(on: ActionContext<'_>, to: Switch) -> Vec<String> {
     let (host, state) = (on.call.text("host").unwrap_or("<host>"), to.label());
-    vec![match controller_of(on) {
-        Ok(controller) => {
-            format!("{} [switches {host} {state}]", controller.equivalent_command(to))
-        }
-        Err(_) => format!("{} {host}", on.call.action),
-    }]
+    let Ok(controller) = controller_of(on) else {
+        return vec![format!("{} {host}", on.call.action)];
+    };
+    let shutdown = controller.shutdown_command().filter(|_| is_graceful(on)).map(|command| {
+        let grace = text::duration(SHUTDOWN_GRACE);
+        format!("{command} [if the address of {host} answers; waits up to {grace}]")
+    });
+    let switch = format!("{} [switches {host} {state}]", controller.equivalent_command(to));
+    shutdown.into_iter().chain([switch]).collect()
 }

@@ -148,6 +148,13 @@ impl LabPowerController {
         self.relay.requests().iter().any(|(_, system)| system["power_state"].is_string())
     }
 
+    /// The type of each reset request that the Redfish service has accepted.
+    pub(crate) fn reset_types(&self) -> Vec<String> {
+        let log = self.daemon.log();
+        let quoted = log.lines().filter_map(|line| line.split_once("power state set to "));
+        quoted.map(|(_, name)| name.trim_matches('"').to_owned()).collect()
+    }
+
     /// The time that the Redfish service needed for its first change, which it chooses at random.
     pub(crate) fn first_switch_duration(&self) -> Duration {
         let (asked, system) = self.relay.requests().remove(0);
