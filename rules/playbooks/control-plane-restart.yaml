@@ -10,6 +10,13 @@ spec:
   destroys: nothing
   timeout: 1h
   steps:
+    - name: host_access
+      expect:
+        that: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane)'
+        message: >-
+          Restarting the control plane needs host access, which a kubeconfig does not give. Nothing was restarted. List the
+          control plane nodes in the cluster's `hosts`, each with a `transport` and `control_plane: true`.
+
     # API servers go first, because the controllers and schedulers watch them.
     - name: services
       title: Restart the control plane services

@@ -16,7 +16,7 @@ spec:
     - by: 6m
       playbook: api-server-restart
       run: succeeded
-      steps: [look, etcd_first, any_down, helps, ask, out, in, ready, not_worse, recovered]
+      steps: [host_access, look, etcd_first, any_down, helps, ask, out, in, ready, not_worse, recovered]
 ---
 apiVersion: quorate/v1
 kind: Scenario

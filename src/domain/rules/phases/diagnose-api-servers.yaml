@@ -1,6 +1,13 @@
 title: Diagnose the API servers
 before: [restart-api-servers]
 steps:
+    - name: host_access
+      expect:
+        that: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane)'
+        message: >-
+          Restarting an API server needs host access, which a kubeconfig does not give. Nothing was restarted. List the
+          control plane nodes in the cluster's `hosts`, each with a `transport` and `control_plane: true`.
+
     # A host that cannot be reached is reported at the end.
     - name: found
       foreach:

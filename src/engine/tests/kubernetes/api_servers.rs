@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use crate::harness::{EngineHarness, HarnessConfig, three_member_cluster};
+use crate::{
+    harness::{EngineHarness, HarnessConfig, three_member_cluster},
+    playbooks::manual_runs::start_manual_run_with,
+};
 use quorate_domain::{
     host::trouble::ServiceFailureCause,
+    incident::reason::Reason,
     inventory::Mode,
     run::{event::Outcome, state::Run},
 };
@@ -65,6 +69,16 @@ fn stop_majority(target: &FakeTarget) {
 fn outcome_and_message(run: &Run) -> (Outcome, String) {
     let (outcome, failure, ..) = run.finished.clone().unwrap();
     (outcome, failure.map_or(String::new(), |failure| failure.message))
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_with_only_a_kubeconfig_names_host_access() {
+    for playbook in ["api-server-restart", "control-plane-restart"] {
+        let target = three_member_cluster().nodes(["n1", "n2", "n3"]);
+        let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
+        start_manual_run_with(&bed, playbook, &[], &[Reason::Tolerance]).await.unwrap();
+        assert_refused(&bed, &["needs host access", "`control_plane: true`"]).await;
+    }
 }
 
 /// Covers requirements C9, C13, C(h), C(i) (tests/README.md).
