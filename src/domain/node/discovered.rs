@@ -30,6 +30,9 @@ pub fn host_template_applies(cluster: &Cluster, name: &str, node: &Node) -> bool
         Transport::Local => return false,
     };
     let is_reachable = node.can_run_agent && (!needs_address || first_ip_address(node).is_some());
+    if node.is_locked_down && !cluster.has_node_power() {
+        return false; // Its host has no transport, so it would serve only for fencing.
+    }
     (is_reachable || template.transport == Transport::NONE) && !node.control_plane && !is_listed
 }
 
@@ -44,6 +47,9 @@ pub fn host_from_template(cluster: &Cluster, name: &str, node: &Node) -> Option<
     let power = power.filter(|_| !declares_no_controller(node));
     host.power =
         power.and_then(|power| power.for_node(name, node.provider_id.as_deref())).map(Box::new);
+    if node.is_locked_down {
+        host.transport = Transport::NONE;
+    }
     host.address = first_ip_address(node).map(|address| address.to_string());
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) =
         &mut host.transport

@@ -31,6 +31,8 @@ pub struct Node {
     pub control_plane: bool,
     /// Whether quorate's agent can run on the node: it runs Linux, and no label excludes it.
     pub can_run_agent: bool,
+    /// Whether the operating system keeps the agent from restarting anything, as Bottlerocket does.
+    pub is_locked_down: bool,
     /// The node's labels. `None` if there are too many to keep.
     pub labels: Option<super::labels::NodeLabels>,
     /// The node's availability zone.

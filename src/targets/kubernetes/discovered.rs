@@ -78,7 +78,9 @@ impl KubernetesTarget {
         let mut sample: Vec<_> = nodes
             .iter()
             .filter(|(name, node)| {
-                is_ready(node) && discovered::host_template_applies(cluster, name.as_str(), node)
+                is_ready(node)
+                    && !node.is_locked_down
+                    && discovered::host_template_applies(cluster, name.as_str(), node)
             })
             .collect();
         if sample.is_empty() {

@@ -122,6 +122,8 @@ struct RawNodeInfo {
     system_uuid: String,
     #[serde(rename = "bootID", default)]
     boot_id: String,
+    #[serde(rename = "osImage", default)]
+    os_image: String,
 }
 
 impl RawNode {
@@ -154,6 +156,7 @@ impl RawNode {
             deleting: metadata.deletion_timestamp.is_some(),
             control_plane: label(CONTROL_PLANE_LABELS).is_some(),
             can_run_agent: can_run_agent(&labels),
+            is_locked_down: info.is_some_and(|info| info.os_image.starts_with("Bottlerocket")),
             labels: (labels.len() <= LABELS_MAX).then(|| shared_labels(&labels)),
             zone: label(ZONE_LABELS).map(|zone| zone.as_str().into()),
             machine_id: info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),

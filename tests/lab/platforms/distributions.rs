@@ -165,6 +165,22 @@ fn k3s_with_its_listeners() {
     });
 }
 
+/// Since Talos 1.14, the client port speaks only gRPC, and HTTP has a port of its own with the same certificates.
+#[test]
+#[ignore = "tier: full"]
+fn talos_with_its_listeners() {
+    HostNamespaces::run_test(3, "platforms::distributions::talos_with_its_listeners", |hosts| {
+        let etcd = LabEtcdBuilder::with_members(3).with_tls().on_hosts(hosts).arg(LOOPBACK_METRICS);
+        let etcd = etcd.arg("--listen-client-http-urls=https://0.0.0.0:2383").start();
+        let (_stack, quorate) = Stack::start_with_preset(&etcd, "talos");
+        await_warning(&quorate, &["does not scrape m1, m2 and m3"]);
+        eventually(GENEROUS_TIMEOUT, "the members' metrics are read", || {
+            cluster_view(&quorate)["members"][0]["quota_bytes"].as_i64() > Some(0)
+                && !quorate.cli(&["doctor", CLUSTER]).stdout.contains("The metrics of")
+        });
+    });
+}
+
 /// Each member advertises its pod's DNS name and the shared Service, while Prometheus labels it with the pod's address.
 #[test]
 #[ignore = "tier: full"]

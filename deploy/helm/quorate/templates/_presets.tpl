@@ -32,6 +32,8 @@ talos:
   agent: false
   etcd:
     distribution: talos
+    # Since Talos 1.14, the client port serves no metrics. quorate tries that port first, which suits older versions.
+    scrape_port: 2383
     nodeLabel: node-role.kubernetes.io/control-plane
     tls:
       ca_file: /system/secrets/etcd/ca.crt
@@ -123,7 +125,7 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- $etcd := .Values.resolved.etcd -}}
 {{- $section := dict "endpoints" (list "https://127.0.0.1:2379") "tls" dict -}}
 {{- range $key, $_ := $etcd.tls }}{{ $_ := set $section.tls $key (print "/etc/quorate/etcd/" $key) }}{{ end -}}
-{{- with $etcd.distribution }}{{ $_ := set $section "distribution" . }}{{ end -}}
+{{- $_ := merge $section (pick $etcd "distribution" "scrape_port") -}}
 {{- $_ := merge .Values.cluster (dict "etcd" $section "schedule" (dict "etcd-backup" "24h")) -}}
 
 {{- /* The port is open on the node's address. The server issues the certificate, because each render would make a new one. */ -}}
@@ -142,17 +144,37 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- $capabilities := .Values.securityContext.capabilities | default dict -}}
 {{- $_ := set $capabilities "add" (append ($capabilities.add | default list) "DAC_OVERRIDE" | uniq) -}}
 {{- $_ := set .Values.securityContext "capabilities" $capabilities -}}
+{{- /* SELinux keeps an ordinary container from the node's files. Talos has a policy of its own, without this type. */ -}}
+{{- if not (or (eq .Values.preset "talos") .Values.securityContext.seLinuxOptions .Values.podSecurityContext.seLinuxOptions) -}}
+  {{- $_ := set .Values.securityContext "seLinuxOptions" (dict "type" "spc_t" "level" "s0") -}}
+{{- end -}}
 {{- include "quorate.requireNode" (list . (dict "key" $etcd.nodeLabel "operator" "Exists")) -}}
 {{- include "quorate.tolerate" (list . "node-role.kubernetes.io/control-plane" "node-role.kubernetes.io/master" "node-role.kubernetes.io/etcd" "CriticalAddonsOnly") -}}
+{{- if .Values.resolved.isOnline }}{{ include "quorate.checkPodSecurity" . }}{{ end -}}
+{{- end }}
 
-{{- if .Values.resolved.isOnline -}}
-  {{- $namespace := .Release.Namespace -}}
-  {{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "" (lookup "v1" "Namespace" "" $namespace) -}}
-  {{- if and (eq .Values.preset "talos") (ne $namespace "kube-system") (not $level) -}}
-    {{- fail "Talos admits a pod that mounts the node's files only in kube-system. Use --namespace kube-system, or a namespace with the label pod-security.kubernetes.io/enforce=privileged." -}}
-  {{- else if has $level (list "baseline" "restricted") -}}
-    {{- fail (printf "The preset %s mounts the node's etcd credentials, which the namespace's Pod Security level %s forbids. Run: kubectl label namespace %s pod-security.kubernetes.io/enforce=privileged --overwrite" .Values.preset $level $namespace) -}}
+{{/* Fails if Pod Security admission would refuse a pod that mounts the node's files. Helm would report success. */}}
+{{- define "quorate.checkPodSecurity" -}}
+{{- $name := .Release.Namespace -}}
+{{- $namespace := lookup "v1" "Namespace" "" $name -}}
+{{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "" $namespace -}}
+{{- $wasAdmitted := dig "spec" "hostNetwork" false (lookup "v1" "Pod" $name (print (include "quorate.fullname" .) "-0")) -}}
+{{- $obstacle := "" -}}
+{{- if has $level (list "baseline" "restricted") -}}
+  {{- $obstacle = printf "the namespace's Pod Security level %s forbids" $level -}}
+{{- else if not (or $level $wasAdmitted (eq $name "kube-system")) -}}
+  {{- /* The API does not show the default level. RKE2 and k3s list the flags that set it on each node. */ -}}
+  {{- if eq .Values.preset "talos" }}{{ $obstacle = "Talos forbids by default, except in kube-system" }}{{ end -}}
+  {{- range (lookup "v1" "Node" "" "").items -}}
+    {{- $flags := pick (.metadata.annotations | default dict) "rke2.io/node-args" "rke2.io/node-env" "k3s.io/node-args" | values | join " " -}}
+    {{- if regexMatch `(--profile|RKE2_CIS_PROFILE)\W+cis|admission-(control-)?config-file` $flags -}}
+      {{- $obstacle = printf "the CIS profile or admission configuration of the node %s may forbid" .metadata.name -}}
+    {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- with $obstacle -}}
+  {{- $create := empty $namespace | ternary (printf "kubectl create namespace %s && " $name) "" -}}
+  {{- fail (printf "The preset %s mounts the node's etcd credentials, which %s. Run: %skubectl label namespace %s pod-security.kubernetes.io/enforce=privileged --overwrite" $.Values.preset . $create $name) -}}
 {{- end -}}
 {{- end }}
 

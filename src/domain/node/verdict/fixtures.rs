@@ -17,6 +17,7 @@ pub fn ready_node() -> Node {
         deleting: false,
         control_plane: false,
         can_run_agent: true,
+        is_locked_down: false,
         labels: Some(crate::node::labels::NodeLabels::default()),
         zone: None,
         machine_id: None,

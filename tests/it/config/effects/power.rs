@@ -145,6 +145,24 @@ async fn label_declares_that_a_node_has_no_controller() {
     assert!(!controller.has_request_to("virtual"));
 }
 
+#[tokio::test]
+async fn bottlerocket_node_has_power_but_no_agent() {
+    let nodes = |target: &str| {
+        let mut nodes = ["debian", "bottlerocket"].map(ready_node);
+        nodes[1]["status"]["nodeInfo"] =
+            json!({"osImage": "Bottlerocket OS 1.26.1 (aws-k8s-1.31)"});
+        api_server_with_nodes(target, &nodes)
+    };
+    let controller = MockServer::start(powered_on).await;
+    let mut template = json!({"transport": {"pod": {}}});
+    check_nodes(nodes, &template).await.assert_lacks(("host", "bottlerocket"));
+    template["power"] = redfish_power(&controller.url, "${node}");
+    let findings = check_nodes(nodes, &template).await;
+    findings.assert_has(("host", "debian"), false, "no pod of");
+    findings.assert_lacks(("host", "bottlerocket"));
+    findings.assert_has(("power", "bottlerocket"), true, IS_ON);
+}
+
 /// Starts a controller with a self-signed certificate, which it writes to `controller.crt`. Returns its URL.
 async fn start_https_controller(dir: &ConfigDir) -> String {
     let (key, names) = (KeyPair::generate().unwrap(), vec!["127.0.0.1".to_owned()]);

@@ -1,6 +1,7 @@
 //! The Helm chart, tested with real `helm`.
 
 mod agent;
+mod hardened;
 mod host_network;
 mod install;
 mod kubeadm;
