@@ -20,6 +20,7 @@ use quorate_http::{
 };
 use quorate_notify::NotifySettings;
 use quorate_targets::Target;
+use quorate_targets::monitoring::notify::Destinations;
 use quorate_telemetry::metrics::Metrics;
 
 /// A factory for a cluster's target, through which it is probed and repaired.
@@ -216,6 +217,7 @@ fn is_store_in_member_data(config: &Config) -> bool {
 pub(crate) fn notify_settings(config: &Config) -> NotifySettings {
     NotifySettings {
         channels: config.notify.clone(),
+        destinations: Destinations::read(&config.notify, config.slack.is_some()),
         pages_by_outage: config.pages_by_outage,
         slack: config.slack.clone(),
         runbook_url: config.runbook_url.clone(),

@@ -37,7 +37,9 @@ use quorate_domain::{
 use quorate_engine::clock::Clock;
 use quorate_explain::{DoctorReport, DoctorView, DoctorWarningView, PreflightCheckView};
 use quorate_store::postgres::Database;
-use quorate_targets::{Depth, Target, dispatch::catalogue::catalogue, permissions};
+use quorate_targets::{
+    Depth, Target, dispatch::catalogue::catalogue, monitoring::notify::Destinations, permissions,
+};
 
 /// The number of clusters that are checked at once.
 const CONCURRENCY: usize = 16;
@@ -63,7 +65,9 @@ pub(super) fn doctor(
         if let Some(slack) = &config.slack {
             shared.push(quorate_notify::preflight_slack(slack).await);
         }
-        let checks = stream::iter(&clusters).map(|cluster| preflight_cluster(cluster, &rules));
+        let destinations = Destinations::read(&config.notify, config.slack.is_some());
+        let checks = stream::iter(&clusters)
+            .map(|cluster| preflight_cluster(cluster, &rules, &destinations));
         let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);
         while let Some(mut view) = views.next().await {
             view.checks.ok &= shared.iter().all(|check| check.ok);
@@ -122,7 +126,11 @@ async fn preflight_database(config: &Config, postgres: &Postgres) -> PreflightCh
     PreflightCheckView { what, of, ok, text: result.unwrap_or_else(|error| error.to_string()) }
 }
 
-async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorReport {
+async fn preflight_cluster(
+    cluster: &Arc<Cluster>,
+    rules: &Rules,
+    destinations: &Destinations,
+) -> DoctorReport {
     let (target, clock) =
         (quorate_targets::cluster::create_target(cluster.clone()), Clock::start());
     let failed = |what, text: String| Finding::new(what, &cluster.name, Err(text));
@@ -159,12 +167,11 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
     findings.sort_by_key(|finding| finding.capability);
     let (rules, catalogue) = (rules.for_cluster_ref(&cluster.name), catalogue());
     let checks = DoctorView::new(cluster, rules, &catalogue, clock.now(), findings);
-    DoctorReport::without_server(
-        checks,
-        cluster,
-        (rules, &catalogue),
-        &survey.gaps(cluster, rules, &catalogue),
-    )
+    let gaps = survey.gaps(cluster, rules, &catalogue);
+    let mut report = DoctorReport::without_server(checks, cluster, (rules, &catalogue), &gaps);
+    let is_inside = destinations.are_all_inside(cluster, None);
+    report.warnings.extend(is_inside.then(|| DoctorWarningView::channels_inside(&cluster.name)));
+    report
 }
 
 /// Probes the cluster once, and lists how it differs from its inventory entry. A running server finds these differences

@@ -11,13 +11,15 @@ use quorate_domain::{
     },
     rules::response::Impact,
 };
-use quorate_targets::monitoring::notify::Severity;
+use quorate_targets::monitoring::notify::{Destinations, Severity};
 
 /// What the notifier has found in its last check.
 #[derive(Debug, Default)]
 pub struct NotifierStatus {
     /// Whether no channel is configured.
     pub lacks_channel: bool,
+    /// Where the channels lead.
+    pub destinations: Destinations,
     /// A problem for each channel that fails.
     pub channels: Vec<Problem>,
     /// The problem of each cluster whose heartbeat alert is missing.

@@ -59,7 +59,7 @@ use quorate_engine::{Handle, state::EngineState};
 use quorate_http::ApiState;
 use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::{
-    notify::{Channel, DeliveryError},
+    notify::{Channel, DeliveryError, Destinations},
     slack::SlackSettings,
 };
 use quorate_telemetry::metrics::Metrics;
@@ -72,6 +72,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct NotifySettings {
     /// The channels, apart from Slack.
     pub channels: Vec<Channel>,
+    /// Where all channels lead.
+    pub destinations: Destinations,
     /// Whether `group_by` is `outage`.
     pub pages_by_outage: bool,
     /// The Slack app.

@@ -96,6 +96,7 @@ impl Notifier {
         self.board.set_posts(round.posts, &round.unprobed, |it| resolution_text(state, it));
         state.set_notifier_status(NotifierStatus {
             heartbeats: round.heartbeats,
+            destinations: settings.destinations.clone(),
             ..self.status(state.now())
         });
     }

@@ -354,6 +354,11 @@ impl FakeTarget {
         self.lock_model().blind = blind;
     }
 
+    /// Sets the control targets, and whether each answers.
+    pub fn set_control_targets(&self, targets: &[(&'static str, bool)]) {
+        self.lock_model().control_targets = targets.to_vec();
+    }
+
     /// Makes each cluster probe take this long, as when it waits for an unresponsive member.
     pub fn set_probe_delay(&self, slow: Duration) {
         self.lock_model().slow = slow;

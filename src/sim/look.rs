@@ -46,10 +46,14 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
     let evidence = EtcdEvidence {
         cluster: world.cluster.clone(),
         at,
-        control: vec![ControlReading {
-            target: "http://prometheus:9090".into(),
-            reachable: !world.blind,
-        }],
+        control: world
+            .control_targets
+            .iter()
+            .map(|&(target, answers)| ControlReading {
+                target: target.into(),
+                reachable: answers && !world.blind,
+            })
+            .collect(),
         members: members.collect(),
         hosts: hosts.collect(),
         certificates: Vec::new(),

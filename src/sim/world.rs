@@ -143,6 +143,8 @@ pub(super) struct SimClusterModel {
     /// Whether quorate is isolated from the network, so that the endpoints with which it tests its own network (its
     /// control targets) do not answer.
     pub(super) blind: bool,
+    /// The control targets, and whether each answers.
+    pub(super) control_targets: Vec<(&'static str, bool)>,
     pub(super) kubernetes: SimKubernetes,
     pub(super) certificates: SimCertificates,
     /// The run that has claimed the cluster.
@@ -215,6 +217,7 @@ impl SimClusterModel {
             gave_up_the_lead: None,
             chosen_leader: None,
             blind: false,
+            control_targets: vec![("http://prometheus:9090", true)],
             kubernetes: SimKubernetes::default(),
             certificates: SimCertificates::default(),
             claim: None,

@@ -89,6 +89,13 @@ impl DoctorWarningView {
         Self::new("notify", "quorate", text)
     }
 
+    /// The warning for a cluster in which every notification channel runs.
+    pub fn channels_inside(cluster: &ClusterName) -> Self {
+        let text = "Every notification channel runs inside the cluster, so nobody is paged if its node dies. Add \
+                    PagerDuty, Slack or an outside webhook under `notify`.";
+        Self::new("notify", cluster, text)
+    }
+
     /// The warnings about a cluster that a server watches.
     pub fn for_cell(cell: &Cell) -> Vec<Self> {
         let (cluster, rules) = (cell.inventory(), (&*cell.setup.rules, &cell.setup.catalogue));
@@ -165,7 +172,11 @@ impl DoctorReport {
             DoctorWarningView::new(PROBLEM, cluster, text)
         });
         let mut warnings: Vec<_> = problems.chain(DoctorWarningView::for_cell(&cell)).collect();
-        warnings.extend(state.notifier_status().lacks_channel.then(DoctorWarningView::no_channel));
+        let notifier = state.notifier_status();
+        let nodes = cell.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
+        let is_inside = notifier.destinations.are_all_inside(&setup.cluster, nodes);
+        warnings.extend(notifier.lacks_channel.then(DoctorWarningView::no_channel));
+        warnings.extend(is_inside.then(|| DoctorWarningView::channels_inside(cluster)));
         let what = Capability::Backups.label();
         match cell.describe_newest_backup(state.now()) {
             Some(Ok(text)) => {

@@ -2,6 +2,7 @@
 //!
 //! Each call makes one attempt and keeps no state. A chat URL is a secret, so errors never include it.
 
+mod destinations;
 mod kind;
 
 use std::{io, path::PathBuf, time::Duration};
@@ -11,7 +12,10 @@ use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 
-pub use self::kind::{KINDS, NotificationKind, Severity};
+pub use self::{
+    destinations::Destinations,
+    kind::{KINDS, NotificationKind, Severity},
+};
 use crate::net::{
     dns,
     http::{self, HttpReply},

@@ -13,6 +13,7 @@ mod eviction_webhooks;
 pub(crate) mod gitops;
 mod health_check_limits;
 mod health_checks;
+mod inside_channels;
 mod karpenter;
 mod kubeconfigs;
 mod kubelets;

@@ -152,6 +152,7 @@ impl Cell {
         plan: &Plan,
         now: Time,
     ) -> Vec<ApprovalReason> {
+        let monitoring = self.reason_to_ask_without_monitoring(incident, plan, now);
         let stop = self.reason_to_ask_after_stop(incident, plan, now);
         let incident = incident.and_then(|id| self.state.incidents.get(&id));
         let incident = incident.filter(|_| !only_backs_up(&plan.steps));
@@ -159,7 +160,7 @@ impl Cell {
         let origin =
             incident.and_then(|one| self.reason_to_ask_for_origin(&one.subject, plan, now));
         ApprovalReason::collect([
-            (ApprovalCause::Monitoring, self.reason_to_ask_without_monitoring(plan)),
+            (ApprovalCause::Monitoring, monitoring),
             (ApprovalCause::Silence, silence),
             (ApprovalCause::AlertOrigin, origin),
             (ApprovalCause::Stopped, stop),

@@ -2,6 +2,7 @@
 
 mod etcd;
 mod fencing;
+mod monitoring;
 mod reboots;
 mod refusals;
 

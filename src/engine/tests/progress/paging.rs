@@ -190,6 +190,7 @@ impl Simulation {
         let folder = tempfile::tempdir().unwrap();
         let settings = NotifySettings {
             channels: vec![Channel::PagerDuty { url: String::new(), key_file: "key".into() }],
+            destinations: quorate_targets::monitoring::notify::Destinations::default(),
             pages_by_outage: script.pages_by_outage,
             slack: None,
             runbook_url: String::new(),

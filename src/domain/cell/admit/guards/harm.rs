@@ -1,9 +1,17 @@
 //! How much evidence of quorate's own network a playbook needs. The more harm a mistake would do, the more it needs.
 
 use crate::{
-    base::text,
-    cell::Cell,
-    etcd::probe::{isolation::isolation_reason, observation::Observation},
+    base::{
+        id::{IncidentId, NodeName},
+        text,
+        time::Time,
+    },
+    cell::{Cell, admit::policy::Trigger},
+    etcd::probe::{
+        isolation::{isolation_reason, without_silent_monitoring},
+        observation::Observation,
+    },
+    node::verdict::NodeVerdict,
     rules::{
         action::{Catalogue, Role},
         playbook::model::{
@@ -49,18 +57,15 @@ impl Harm {
     ) -> Self {
         let mut calls = collect_action_calls(steps);
         calls.retain(|call| call.traits.changes.affects_cluster());
-        let is_severe = |call: &&ActionCall| {
-            let spec = catalogue.get(call.action.as_str());
-            call.traits.fences
-                || spec.is_some_and(|spec| spec.disrupts || spec.role == Some(Role::PowerOff))
-        };
         // Each of these actions needs an answer from the member's host.
         let starts = |call: &&ActionCall| {
             let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
             matches!(role, Some(Role::Start | Role::Unmask))
         };
         let only_starts = !calls.is_empty() && calls.iter().all(starts);
-        if destroys != DestructionLevel::Nothing || calls.iter().any(is_severe) {
+        if destroys != DestructionLevel::Nothing
+            || calls.iter().any(|call| is_severe(catalogue, call))
+        {
             Self::Severe
         } else if only_starts || only_backs_up(steps) {
             Self::None
@@ -70,17 +75,93 @@ impl Harm {
     }
 }
 
+fn is_severe(catalogue: &Catalogue, call: &ActionCall) -> bool {
+    let spec = catalogue.get(call.action.as_str());
+    call.traits.fences
+        || spec.is_some_and(|spec| spec.disrupts || spec.role == Some(Role::PowerOff))
+}
+
 impl Cell {
     pub(in crate::cell) fn harm_of(&self, destroys: DestructionLevel, steps: &[Step]) -> Harm {
         Harm::of(&self.setup.catalogue, destroys, steps)
     }
 
+    /// The harm of a plan, given `probe`. The monitoring may have run on a dead worker, so the fence of a worker does
+    /// not need it if the policy names that fence and other evidence shows that quorate's own network works.
+    pub(in crate::cell) fn harm_of_plan(
+        &self,
+        incident: Option<IncidentId>,
+        plan: &Plan,
+        probe: &Observation,
+        now: Time,
+    ) -> Harm {
+        let needs_no_monitoring =
+            self.fenced_worker(plan).zip(incident).is_some_and(|(node, incident)| {
+                self.is_named_by_policy(incident, plan, node)
+                    && self.is_only_node_unreachable(node, probe, now)
+            });
+        if needs_no_monitoring { Harm::Some } else { self.harm_of(plan.destroys, &plan.steps) }
+    }
+
+    /// The worker that a plan switches off, if it does nothing else that is severe, apart from cordoning and tainting it.
+    fn fenced_worker<'p>(&self, plan: &'p Plan) -> Option<&'p NodeName> {
+        let node = plan.nodes.keys().next().filter(|_| plan.nodes.len() == 1)?;
+        let host = self.node(node.as_str())?.host.as_ref()?;
+        let only_fences = collect_action_calls(&plan.steps).into_iter().all(|call| {
+            !is_severe(&self.setup.catalogue, call)
+                || matches!(self.role_of(call), Some(Role::Cordon | Role::Taint | Role::PowerOff))
+        });
+        let is_fence = plan.destroys == DestructionLevel::Nothing
+            && only_fences
+            && self.plan_has_role(plan, Role::PowerOff);
+        let touches_only_worker = self.is_worker(node.as_str())
+            && !plan.scope.locks_cluster_or_control_plane()
+            && plan.locked_hosts().all(|locked| locked == host);
+        (is_fence && touches_only_worker).then_some(node)
+    }
+
+    /// Whether a policy entry makes the plan unattended on this node. A mode or an override is not enough.
+    fn is_named_by_policy(&self, incident: IncidentId, plan: &Plan, node: &NodeName) -> bool {
+        let incident = self.state.incidents.get(&incident);
+        let response = incident.and_then(|it| self.response(it.subject.response.as_str()));
+        let rung =
+            response.and_then(|it| it.ladder.iter().find(|rung| rung.playbook == plan.playbook));
+        rung.is_some_and(|rung| {
+            self.decide_mode(plan.playbook.as_str(), Trigger::Rung(rung), [node.as_str()])
+                .is_allowed_by_policy()
+        })
+    }
+
+    /// Whether the `control_targets` and the node's power controller answer, and most other nodes renew their leases.
+    /// A lease counts only while the API server answers.
+    fn is_only_node_unreachable(&self, node: &NodeName, probe: &Observation, now: Time) -> bool {
+        let control_targets = without_silent_monitoring(&probe.evidence.control, self.inventory());
+        let host = self.node(node.as_str()).and_then(|state| state.host.as_ref());
+        let power_state = host.and_then(|host| self.power_reading(host, now)?.1.state());
+        let nodes = self.last_kubernetes_observation().and_then(|seen| seen.nodes.as_ref());
+        let others = nodes.into_iter().flat_map(|all| &all.nodes).filter(|(name, state)| {
+            let is_left_out = state.verdict == NodeVerdict::Excluded
+                && !self.state.disruptions.nodes.contains_key(*name);
+            *name != node && !is_left_out
+        });
+        let renewing = others.clone().filter(|(_, state)| state.lease_fresh == Some(true)).count();
+        control_targets.iter().all(|target| target.reachable)
+            && power_state.is_some()
+            && renewing * 2 > others.count()
+    }
+
     /// Why a plan needs approval in any mode while the monitoring does not respond.
-    pub(in crate::cell) fn reason_to_ask_without_monitoring(&self, plan: &Plan) -> Option<String> {
-        let control = &self.last_observation()?.evidence.control;
+    pub(in crate::cell) fn reason_to_ask_without_monitoring(
+        &self,
+        incident: Option<IncidentId>,
+        plan: &Plan,
+        now: Time,
+    ) -> Option<String> {
+        let probe = self.last_observation()?;
+        let control = &probe.evidence.control;
         isolation_reason(control)?;
         let unreachable = control.iter().filter(|one| !one.reachable).map(|one| &one.target);
-        (self.harm_of(plan.destroys, &plan.steps) == Harm::Severe).then(|| {
+        (self.harm_of_plan(incident, plan, probe, now) == Harm::Severe).then(|| {
             format!(
                 "quorate cannot reach {}, so nothing outside the cluster confirms what its probes show.",
                 text::list(unreachable)

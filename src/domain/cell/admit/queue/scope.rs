@@ -144,6 +144,13 @@ impl Cell {
         locks.insert(lock);
     }
 
+    /// Whether a node is known, and runs neither etcd nor the control plane.
+    pub(in crate::cell) fn is_worker(&self, node: &str) -> bool {
+        let mut locks = BTreeSet::new();
+        self.lock_node(node, &mut locks);
+        self.node(node).is_some() && !locks.contains(&Lock::ControlPlane)
+    }
+
     fn lock_node(&self, name: &str, locks: &mut BTreeSet<Lock>) {
         locks.insert(Lock::Node(name.into()));
         let Some(state) = self.node(name) else { return };

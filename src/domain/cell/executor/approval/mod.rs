@@ -409,7 +409,7 @@ impl RunExecutor<'_> {
         let guard_inputs = GuardInputs {
             destroys: run.plan.destroys,
             destroyed: run.plan.members_at_risk.clone(),
-            harm: self.draft.cell.harm_of(run.plan.destroys, &run.plan.steps),
+            harm: self.draft.cell.harm_of_plan(run.incident, &run.plan, probe, self.draft.now),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
             approver_decides: skip_approver_guards,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
