@@ -109,7 +109,7 @@ pub struct Response {
     pub quarantine: Option<RecoveryQuarantine>,
     /// The preconditions for a repair.
     pub guards: Guards,
-    /// How many of the response's runs may work at once. With `None`, each run has the cluster to itself.
+    /// How many of the response's runs may work at once. With `None`, they take turns, and may lock more.
     pub concurrency: Option<Concurrency>,
     /// The playbooks to try, in order.
     pub ladder: Vec<Rung>,

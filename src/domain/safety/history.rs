@@ -114,6 +114,13 @@ impl<'r> ActionHistory<'r> {
         self.all().any(|attempt| attempt.role == Some(role) && attempt.step_run.output().is_some())
     }
 
+    /// Whether the last action that may have changed the cluster rebooted a host or switched it on.
+    pub(crate) fn is_last_change_a_boot(&self) -> bool {
+        let last =
+            self.all().rfind(|it| it.may_have_acted() && it.call.traits.changes.affects_cluster());
+        last.is_some_and(|it| matches!(it.role, Some(Role::Reboot | Role::PowerOn)))
+    }
+
     /// What went wrong with the run's last start of a member: etcd's error if a later reading has it, or else the
     /// failure of the start. Empty if nothing did, and `None` if the run has not tried to start the member.
     pub(crate) fn start_error(&self, member: &str) -> Option<&'r str> {

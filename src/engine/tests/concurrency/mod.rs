@@ -2,6 +2,7 @@
 
 mod budgets;
 mod locks;
+mod node_responses;
 mod outages;
 mod properties;
 mod queue;

@@ -217,7 +217,8 @@ impl<'c> BudgetUsage<'c> {
         limit.limit_for_total(sizes.get(zone).copied().unwrap_or_default())
     }
 
-    fn shortage(&self, nodes: &BTreeSet<NodeName>) -> Option<BudgetShortage> {
+    /// The limit that disrupting `nodes` would exceed.
+    pub(super) fn shortage(&self, nodes: &BTreeSet<NodeName>) -> Option<BudgetShortage> {
         let not_yet_counted: Vec<Placement<'_>> =
             self.not_yet_counted(nodes).map(|name| self.placement(name)).collect();
         let used_by = |is_included: &dyn Fn(Placement<'_>) -> bool| {

@@ -119,6 +119,8 @@ struct Allocation<'c> {
     ahead: Vec<(Waiter, &'c RunRequest)>,
     /// The number of working runs of each response.
     working: BTreeMap<&'c ResponseName, usize>,
+    /// The number of runs of each response that would count as working if they did not wait for a worker to boot.
+    booting: BTreeMap<&'c ResponseName, usize>,
     budget: BudgetUsage<'c>,
 }
 
@@ -257,17 +259,23 @@ impl OpenRun<'_> {
 }
 
 impl<'c> Allocation<'c> {
-    /// A run that waits for an operator keeps its locks, but takes no slot and reserves no budget.
+    /// A run that waits for an operator keeps its locks, but takes no slot and reserves no budget. One that waits for
+    /// a worker to boot keeps its locks and its budget.
     fn new(cell: &'c Cell, open: &'c [OpenRun<'c>], now: Time) -> Self {
         let budget = BudgetUsage::new(cell, now);
-        let mut allocation =
-            Self { cell, open, ahead: Vec::new(), working: BTreeMap::new(), budget };
+        let mut allocation = Self {
+            cell,
+            open,
+            ahead: Vec::new(),
+            working: BTreeMap::new(),
+            booting: BTreeMap::new(),
+            budget,
+        };
         for one in open.iter().filter(|one| one.holds_locks && !one.run.waits_for_operator()) {
-            allocation.count_as_working(
-                &one.request,
-                one.will_act(),
-                cell.counts_towards_concurrency(one.run),
-            );
+            let counts = cell.counts_towards_concurrency(one.run);
+            allocation.count_as_working(&one.request, one.will_act(), counts && !one.awaits_boot);
+            *allocation.booting.entry(&one.request.subject.response).or_default() +=
+                usize::from(counts && one.awaits_boot);
         }
         allocation
     }
@@ -301,7 +309,11 @@ impl<'c> Allocation<'c> {
             return Some((wait, may_be_overtaken));
         }
         let response = &request.subject.response;
-        let working = self.working.get(response).copied().unwrap_or_default();
+        // An approved run may exceed the budget, so only `concurrency` keeps it from joining the nodes that boot.
+        let exceeds_budget =
+            candidate.will_act && self.budget.shortage(&request.scope.disrupts).is_some();
+        let booting = self.booting.get(response).filter(|_| exceeds_budget);
+        let working: usize = self.working.get(response).into_iter().chain(booting).sum();
         let limit = self
             .cell
             .concurrency_limit(response)
@@ -315,18 +327,18 @@ impl<'c> Allocation<'c> {
     }
 
     /// The lock that a candidate waits for, and whether later candidates may overtake it. They may if it waits for a
-    /// run that needs an operator. Otherwise a parked run would hold up repairs beyond its own locks.
+    /// run that needs an operator or a worker's boot. Otherwise that run would hold up repairs beyond its own locks.
     fn lock_wait(&self, candidate: &Candidate<'c>) -> Option<(Wait, bool)> {
         let blocking = self.open.iter().filter_map(|one| {
             let wait = match candidate.waiter {
                 Waiter::Run(_) => one.blocks_by_lock(candidate.request),
                 Waiter::Incident(_) => one.blocks(candidate.request),
             };
-            Some((wait?, one.run.waits_for_operator()))
+            Some((wait?, one.run.waits_for_operator() || one.awaits_boot))
         });
         // A candidate that waits for a run of its own subject reserves nothing, because that run may itself be queued.
-        let blocking = blocking.map(|(wait, waits_for_operator)| {
-            let may_be_overtaken = waits_for_operator || matches!(wait, Wait::Subject(_));
+        let blocking = blocking.map(|(wait, may_take_long)| {
+            let may_be_overtaken = may_take_long || matches!(wait, Wait::Subject(_));
             (wait, may_be_overtaken)
         });
         blocking.min_by_key(|(_, may_be_overtaken)| !may_be_overtaken).or_else(|| {

@@ -101,6 +101,8 @@ pub(super) struct OpenRun<'c> {
     pub(super) run: &'c Run,
     pub(super) request: RunRequest,
     pub(super) holds_locks: bool,
+    /// Whether it waits for a worker to boot.
+    pub(super) awaits_boot: bool,
 }
 
 impl OpenRun<'_> {
@@ -223,7 +225,12 @@ impl Cell {
     }
 
     pub(super) fn open_run_state<'c>(&self, run: &'c Run) -> OpenRun<'c> {
-        OpenRun { run, request: self.request_of_run(run), holds_locks: self.holds_locks(run) }
+        OpenRun {
+            run,
+            request: self.request_of_run(run),
+            holds_locks: self.holds_locks(run),
+            awaits_boot: self.awaits_worker_boot(run),
+        }
     }
 
     /// The open run that keeps a new run with this request from starting, and a sentence that says so.

@@ -115,13 +115,25 @@ impl Cell {
                     .has_completed(Role::AwaitPodsGone))
     }
 
+    /// Whether a run has rebooted a worker or switched it on, and has changed nothing since.
+    pub(super) fn awaits_worker_boot(&self, run: &Run) -> bool {
+        !run.plan.nodes.is_empty()
+            && !run.plan.scope.locks_cluster_or_control_plane()
+            && ActionHistory::of(run, &self.setup.catalogue).is_last_change_a_boot()
+    }
+
     /// Whether a call takes capacity away from a node.
     pub(in crate::cell) fn is_disruptive(&self, call: &ActionCall) -> bool {
         self.setup.catalogue.get(call.action.as_str()).is_some_and(|spec| spec.disrupts)
     }
 
     fn lock_subject(&self, run_subject: &RunSubject<'_>, locks: &mut BTreeSet<Lock>) {
-        if run_subject.response.is_none_or(|response| response.concurrency.is_none()) {
+        // The queue makes the runs of a node response take turns, so it needs no lock for that.
+        let is_node_response =
+            run_subject.response.is_some() && run_subject.about == RepairComponent::Node;
+        if !is_node_response
+            && run_subject.response.is_none_or(|response| response.concurrency.is_none())
+        {
             locks.insert(if run_subject.about.uses_custom_evidence() {
                 Lock::Serial
             } else {

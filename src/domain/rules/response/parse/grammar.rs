@@ -56,7 +56,8 @@ pub fn grammar() -> FileSchema {
         optional_key("guards", GuardKeys::schema(), "The preconditions for a repair."),
         optional_key("concurrency", CONCURRENCY.schema(), "How many runs of this response may work at once, on different \
             subjects. A percentage refers to the cluster's nodes, or to its hosts if it has no nodes. Without this key, \
-            a run has the cluster to itself. A run about `host` or `custom` then only excludes other such runs."),
+            the runs of a `node` response take turns, and those of all `host` and `custom` responses do so together. Any \
+            other run has the cluster to itself."),
         return_to_service_key(),
         impact_key(),
         required_key("ladder", ValueSchema::list(ValueSchema::Keys(rung_keys())), "The playbooks to try, in order. The next rung is tried when a \
