@@ -29,8 +29,7 @@ impl FakeTarget {
         let probed = self.probe_kubernetes(request.list_leases, || now).now_or_never();
         Input::NodesProbed(probed.map(|(servers, nodes)| {
             let hosts = self.probe_hosts(&request.hosts, now);
-            let pods =
-                request.pods.iter().map(|node| (node.clone(), self.pods_stuck_on(node.as_str())));
+            let pods = request.pods.iter().map(|node| (node.clone(), self.pods_on(node.as_str())));
             Box::new(NodeProbeResult { began: now, servers, nodes, hosts, pods: pods.collect() })
         }))
     }

@@ -13,7 +13,7 @@ use quorate_domain::{
         id::{NodeName, RunId},
         time::Time,
     },
-    node::evidence::{NodesEvidence, StuckPods},
+    node::evidence::{NodePods, NodesEvidence, StuckPods},
 };
 use quorate_targets::monitoring::notice::NoticeSubject;
 
@@ -73,6 +73,13 @@ impl FakeTarget {
         }
     }
 
+    /// Taints a node, as a cloud's controller would.
+    pub fn taint(&self, name: &str, key: &str) {
+        if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
+            node.taints.insert((key.into(), "NoSchedule".into()), "a controller".into());
+        }
+    }
+
     /// Uncordons a node, as an operator would.
     pub fn uncordon(&self, name: &str) {
         if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
@@ -116,6 +123,10 @@ impl FakeTarget {
         let is_stuck =
             node.has_stateful_pod && node.state == SimulatedNodeState::Dead && !node.is_cleared;
         Some(is_stuck.then(|| "default/pod".into()).into_iter().collect())
+    }
+
+    pub(super) fn pods_on(&self, name: &str) -> Option<NodePods> {
+        self.pods_stuck_on(name).map(|stuck| NodePods { has_workload: !stuck.is_empty(), stuck })
     }
 
     /// Cordons a node, as an operator would.

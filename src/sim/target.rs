@@ -237,11 +237,11 @@ impl Target for FakeTarget {
         Box::pin(async move { self.probe_hosts(hosts, now()) })
     }
 
-    fn stuck_pods<'a>(
+    fn node_pods<'a>(
         &'a self,
         node: &'a quorate_domain::base::id::NodeName,
-    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
-        Box::pin(async move { self.pods_stuck_on(node.as_str()) })
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::NodePods>> {
+        Box::pin(async move { self.pods_on(node.as_str()) })
     }
 
     fn probe_power<'a>(

@@ -421,11 +421,11 @@ impl Target for InventoryTarget {
         Box::pin(async { probes.await.into_iter().collect() })
     }
 
-    fn stuck_pods<'a>(
+    fn node_pods<'a>(
         &'a self,
         node: &'a quorate_domain::base::id::NodeName,
-    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
-        Box::pin(async move { self.kubernetes.as_ref()?.list_stuck_pods(node).await })
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::NodePods>> {
+        Box::pin(async move { self.kubernetes.as_ref()?.list_node_pods(node).await })
     }
 
     fn probe_power<'a>(

@@ -216,11 +216,11 @@ pub trait Target: Send + Sync + Debug {
         Box::pin(std::future::ready(HostReadings::new()))
     }
 
-    /// Lists the pods that cannot move while a node is unreachable. `None` if they cannot be listed.
-    fn stuck_pods<'a>(
+    /// Lists the pods of an unreachable node. `None` if they cannot be listed.
+    fn node_pods<'a>(
         &'a self,
         _node: &'a quorate_domain::base::id::NodeName,
-    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::NodePods>> {
         Box::pin(std::future::ready(None))
     }
 

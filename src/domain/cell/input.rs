@@ -126,8 +126,8 @@ pub struct NodeProbeResult {
     pub nodes: NodesEvidence,
     /// The state of the services on the hosts that were probed.
     pub hosts: HostReadings,
-    /// The stuck pods of each node that was asked for, if they could be listed.
-    pub pods: Vec<(crate::base::id::NodeName, Option<crate::node::evidence::StuckPods>)>,
+    /// The pods of each node that was asked for, if they could be listed.
+    pub pods: Vec<(crate::base::id::NodeName, Option<crate::node::evidence::NodePods>)>,
 }
 
 /// The result of a run's own probe.

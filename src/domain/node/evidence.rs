@@ -27,6 +27,8 @@ pub struct Node {
     pub cordoned: bool,
     /// Whether the node is being deleted.
     pub deleting: bool,
+    /// Whether any volume is attached to the node.
+    pub has_attached_volumes: bool,
     /// Whether this is a control plane node.
     pub control_plane: bool,
     /// Whether quorate's agent can run on the node: it runs Linux, and no label excludes it.
@@ -73,6 +75,15 @@ pub struct Taint {
 
 /// The pods, as `namespace/name`, that cannot move while their node is unreachable.
 pub type StuckPods = Arc<[Arc<str>]>;
+
+/// The pods of an unreachable node.
+#[derive(Clone, Debug)]
+pub struct NodePods {
+    /// Those that the out-of-service taint would free.
+    pub stuck: StuckPods,
+    /// Whether any has not finished, and is neither a static pod nor that of a `DaemonSet`.
+    pub has_workload: bool,
+}
 
 /// All nodes by name. Clones share unchanged entries.
 pub type Nodes = SharedMap<NodeName, Arc<Node>>;

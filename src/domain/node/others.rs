@@ -9,11 +9,17 @@ use super::evidence::Node;
 /// The label of the nodes that Karpenter manages.
 pub const KARPENTER_POOL_LABEL: &str = "karpenter.sh/nodepool";
 
-/// Taints that show another controller at work, each with an explanation.
+/// The taint by which a cloud provider reports that the machine is off.
+pub const CLOUD_SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
+
+/// Taints that show another controller at work, each with an explanation. They include those that the shipped alert
+/// rules exempt.
 const CONTROLLER_TAINTS: &[(&str, &str)] = &[
     ("ToBeDeletedByClusterAutoscaler", "the cluster autoscaler is removing the node"),
     ("karpenter.sh/disrupted", "karpenter is removing the node"),
     ("karpenter.sh/rebooting", "karpenter is rebooting the node"),
+    ("cloud.google.com/impending-node-termination", "the cloud is reclaiming the node"),
+    ("aws-node-termination-handler/spot-itn", "the cloud is reclaiming the node"),
     ("medik8s.io/drain", "the node maintenance operator is draining the node"),
     ("remediation.medik8s.io/self-node-remediation", "self node remediation is rebooting the node"),
 ];
@@ -56,4 +62,11 @@ pub fn other_controller_activity(node: &Node) -> Option<&'static str> {
     taint
         .or_else(|| mark().map(|(_, _, activity)| *activity))
         .or(is_config_update_due.then_some(MACHINE_CONFIG_UPDATE_REASON))
+}
+
+/// Whether the cloud reports the node's machine as off, its kubelet does not report, and no volume is attached to it.
+pub(crate) fn is_stopped_without_volumes(node: &Node) -> bool {
+    node.taints.iter().any(|taint| &*taint.key == CLOUD_SHUTDOWN_TAINT)
+        && node.ready.as_ref().is_none_or(|ready| ready.is_true.is_none())
+        && !node.has_attached_volumes
 }

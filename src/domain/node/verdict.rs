@@ -11,7 +11,8 @@
 //! | up | `Unknown` | not observed | unreachable |
 //!
 //! A node that would be not ready or unreachable is excluded if its absence is expected: it is being deleted, is
-//! cordoned, is new, has just reported a graceful shutdown, or is marked by another controller.
+//! cordoned, is new, has just reported a graceful shutdown, is marked by another controller, or is an idle worker that
+//! the cloud has stopped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,6 +108,10 @@ pub enum NodeVerdictReason {
     RecentlyCreated,
     /// Another remediation controller, upgrader or autoscaler has marked the node.
     HandledElsewhere(&'static str),
+    /// The cloud has stopped the worker, which has no workload and no volume.
+    StoppedByCloud,
+    /// The cloud has stopped the worker, and its pods have yet to be listed.
+    PodsUnlisted,
     /// The lease is being renewed, although the `Ready` condition is `Unknown`.
     LeaseRenewed,
     /// The API server recovered recently, so the node's status may be stale.
@@ -138,6 +143,8 @@ impl fmt::Display for NodeVerdictReason {
             Self::Cordoned => "the node is cordoned",
             Self::RecentlyCreated => "the node is new and has not become ready yet",
             Self::HandledElsewhere(who) => who,
+            Self::StoppedByCloud => "the cloud has stopped the node, which has no workload or volume",
+            Self::PodsUnlisted => "the cloud has stopped the node, and its pods are being listed",
             Self::LeaseRenewed => {
                 "the kubelet is renewing its lease, so the node's Ready=Unknown condition is stale"
             }
@@ -263,6 +270,15 @@ pub struct Judgement {
     pub shared_cause: Option<Arc<str>>,
 }
 
+/// What is known about the pods of a worker that the cloud has stopped, unless that makes it a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoppedWorker {
+    /// They have yet to be listed.
+    Unlisted,
+    /// It has none apart from static pods and those of `DaemonSets`.
+    Idle,
+}
+
 /// The inputs for the node verdicts.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeVerdictInputs<'a> {
@@ -276,6 +292,8 @@ pub struct NodeVerdictInputs<'a> {
     pub is_settled: bool,
     /// The inventory host of each node.
     pub hosts: &'a BTreeMap<NodeName, HostName>,
+    /// The workers that the cloud may have stopped on purpose.
+    pub stopped: &'a BTreeMap<NodeName, StoppedWorker>,
     /// The current time.
     pub now: Time,
 }
@@ -295,9 +313,16 @@ pub(crate) fn judge(
         let was_ready = last.is_some_and(|last| last.was_ready);
         let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), inputs.now);
         let has_own_cordon = node.cordoned && own_cordons.contains(name);
-        let (verdict, why) = match &stale_reason {
-            Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unreadable(why.clone())),
-            None => {
+        let stopped = inputs.stopped.get(name).filter(|_| lease_state != NodeLeaseState::Renewed);
+        let (verdict, why) = match (&stale_reason, stopped) {
+            (Some(why), _) => (NodeVerdict::Unknown, NodeVerdictReason::Unreadable(why.clone())),
+            (None, Some(StoppedWorker::Idle)) => {
+                (NodeVerdict::Excluded, NodeVerdictReason::StoppedByCloud)
+            }
+            (None, Some(StoppedWorker::Unlisted)) => {
+                (NodeVerdict::Unknown, NodeVerdictReason::PodsUnlisted)
+            }
+            (None, None) => {
                 assess_node(node, lease_state, (was_ready, has_own_cordon, shutdown_at), inputs)
             }
         };

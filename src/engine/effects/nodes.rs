@@ -54,7 +54,7 @@ impl EffectRunner {
             let look = || async {
                 let (began, now) = (clock.now(), || clock.now());
                 let lists =
-                    pods.iter().map(async |node| (node.clone(), target.stuck_pods(node).await));
+                    pods.iter().map(async |node| (node.clone(), target.node_pods(node).await));
                 let looks = join3(
                     target.look_at_nodes(leases, &now),
                     target.look_at_hosts(&hosts, &now),

@@ -50,7 +50,7 @@ use quorate_domain::{
     base::id::NodeName,
     etcd::probe::reading::Reading,
     inventory::Cluster,
-    node::evidence::{Lease, NodesEvidence, StuckPods},
+    node::evidence::{Lease, NodePods, NodesEvidence},
     rules::action::RequiredRbacRule,
 };
 
@@ -135,14 +135,13 @@ impl KubernetesTarget {
         (ApiServerEvidence { servers, probe_error: None }, NodesEvidence { nodes, leases })
     }
 
-    /// Lists the pods that cannot move while a node is unreachable. `None` if that fails, as it does without the
-    /// permission to list pods.
-    pub(crate) async fn list_stuck_pods(&self, node: &NodeName) -> Option<StuckPods> {
+    /// Lists the pods of an unreachable node. `None` if that fails, as it does without the permission to list pods.
+    pub(crate) async fn list_node_pods(&self, node: &NodeName) -> Option<NodePods> {
         let node = objects::validate_object_name(node.as_str()).ok()?;
         let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
         let read = timeout(self.access.limit, objects::get_via_access(&self.access, &path)).await;
         let (_, list) = read.ok()?.ok()?;
-        Some(actions::nodes::pods_gone::stuck_pod_names(list["items"].as_array()?))
+        Some(actions::nodes::pods_gone::classify_pods(list["items"].as_array()?))
     }
 
     /// Publishes a notice as an event. Events are sent one at a time, so that a burst does not delay other work.

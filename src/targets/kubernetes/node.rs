@@ -92,7 +92,11 @@ struct RawNodeStatus {
     conditions: Option<Vec<RawCondition>>,
     addresses: Option<Vec<RawNodeAddress>>,
     node_info: Option<RawNodeInfo>,
+    volumes_attached: Option<Vec<RawVolume>>,
 }
+
+/// Only the presence of a volume matters.
+type RawVolume = serde::de::IgnoredAny;
 
 #[derive(Clone, Debug, Deserialize)]
 struct RawCondition {
@@ -154,6 +158,7 @@ impl RawNode {
             taints: taints.collect(),
             cordoned: spec.unschedulable,
             deleting: metadata.deletion_timestamp.is_some(),
+            has_attached_volumes: status.volumes_attached.is_some_and(|all| !all.is_empty()),
             control_plane: label(CONTROL_PLANE_LABELS).is_some(),
             can_run_agent: can_run_agent(&labels),
             is_locked_down: info.is_some_and(|info| info.os_image.starts_with("Bottlerocket")),

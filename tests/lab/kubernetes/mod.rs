@@ -3,6 +3,7 @@
 mod api_servers;
 mod attestation;
 pub(crate) mod changes;
+mod cloud_nodes;
 mod combined_outage;
 pub(crate) mod concurrency;
 mod controllers;

@@ -218,7 +218,12 @@ impl RunCleaner<'_> {
         }
         let parked = cell.state.open_runs().filter(|run| run.parked.is_some());
         let ended = parked.filter_map(|run| {
-            let (node, _) = cell.returning_node(run)?;
+            let only_node = run.plan.nodes.keys().next().filter(|node| {
+                run.plan.nodes.len() == 1
+                    && cell.is_node_deleted(node.as_str())
+                    && !cell.may_have_removed_node(run)
+            });
+            let node = cell.returning_node(run).map(|(node, _)| node).or(only_node)?;
             let is_due = cell.return_time(run, now).is_some_and(|at| at <= now);
             let why = cell
                 .node_replaced_reason(&run.plan, node.as_str())

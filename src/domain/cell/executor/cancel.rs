@@ -5,7 +5,10 @@ use std::time::Duration;
 use super::{InFlightCall, MadeProgress, RunExecutor};
 use crate::{
     api_server::verdict::ApiServerVerdict,
-    base::{id::RunId, text},
+    base::{
+        id::{NodeName, RunId},
+        text,
+    },
     cell::{
         Cell, CellDraft,
         admit::{
@@ -19,7 +22,7 @@ use crate::{
     inventory::Mode,
     node::conditions::Remedy,
     rules::{
-        action::{ChangeScope, ErrorKind, Failure},
+        action::{ChangeScope, ErrorKind, Failure, Role},
         playbook::{model::DestructionLevel, reads::steps_read},
         response::RepairComponent,
         vocabulary::ALERT_VARIABLE,
@@ -30,6 +33,7 @@ use crate::{
         state::{Run, StepRun, StepStatus},
         stop,
     },
+    safety::ActionHistory,
 };
 
 /// How long a quorum repair waits for the rollback of a run that does not touch etcd.
@@ -71,6 +75,19 @@ impl Cell {
     pub(in crate::cell) fn has_called_external_service(&self, run: &Run) -> bool {
         self.subject_of_run(run).is_last_resort(&run.plan)
             && run.has_changed(|what| what == ChangeScope::Service)
+    }
+
+    /// Whether a run may itself have caused the deletion of its node. It cannot if it has only marked, drained, rebooted
+    /// or switched that node.
+    pub(in crate::cell) fn may_have_removed_node(&self, run: &Run) -> bool {
+        run.has_called(|action, changes| {
+            let keeps_node = self.setup.catalogue.get(action).is_some_and(|spec| {
+                let is_on_node = spec.args.iter().any(|arg| arg.name == "node");
+                spec.role.is_some_and(Role::controls_power)
+                    || (is_on_node && spec.role != Some(Role::DeleteNode))
+            });
+            changes.affects_cluster() && !keeps_node
+        })
     }
 
     /// Describes what a pause does to the open runs.
@@ -429,22 +446,29 @@ impl RunExecutor<'_> {
             .or_else(|| is_observe_mode.then(|| "The cluster is now in `observe` mode.".to_owned()))
     }
 
-    /// Cancels a run before its point of no return if its node was deleted or replaced by another with the same name.
-    /// After that point, the run may be waiting for the replacement.
-    pub(in crate::cell) fn cancel_if_node_replaced(&mut self) {
-        let Some(run) = self.active_run() else { return };
-        if run.point_of_no_return.is_some() || run.unwind.is_some() {
+    /// Ends a run whose node was deleted, unless the run may have caused that and be waiting for the replacement. A node
+    /// that was replaced by another with the same name ends only a run that has changed nothing for good.
+    pub(in crate::cell) fn end_if_node_gone(&mut self) {
+        let Some(run) = self.active_run().filter(|run| run.unwind.is_none()) else { return };
+        let (cell, id) = (&self.draft.cell, run.id);
+        let can_roll_back = run.point_of_no_return.is_none();
+        let is_uncommitted = can_roll_back && !cell.has_called_external_service(run);
+        let mut names = run.plan.nodes.keys().map(NodeName::as_str).filter(|name| {
+            is_uncommitted || (cell.is_node_deleted(name) && !cell.may_have_removed_node(run))
+        });
+        let Some(why) = names.find_map(|name| cell.node_replaced_reason(&run.plan, name)) else {
             return;
+        };
+        let is_off = ActionHistory::of(run, &cell.setup.catalogue).may_have_left_host_off();
+        let note = if is_off { " Its machine may still be off." } else { "" };
+        let message = format!("The repair no longer applies: {why}.{note}");
+        if can_roll_back {
+            return self.cancel(id, &message);
         }
-        if self.draft.cell.has_called_external_service(run) {
-            return;
-        }
-        let mut names = run.plan.nodes.keys();
-        let replaced =
-            names.find_map(|name| self.draft.cell.node_replaced_reason(&run.plan, name.as_str()));
-        if let (id, Some(why)) = (run.id, replaced) {
-            self.cancel(id, &format!("The repair no longer applies: {why}."));
-        }
+        let (outcome, failure) = (Outcome::Failed, Failure::new(ErrorKind::NotFound, message));
+        let event =
+            RunEvent::UnwindStarted { outcome, failure, undo: false, stop: None, abandoned: None };
+        self.record_run_event(id, event);
     }
 
     /// Cancels a run that has been in the queue for `QUEUE_WAIT_MAX`, so that an old approval or command is not acted on.

@@ -75,7 +75,7 @@ pub struct NodeProbeState {
     /// The last probe.
     pub observation: Option<Arc<KubernetesObservation>>,
     /// The nodes as they were last read.
-    known: Option<Nodes>,
+    pub(super) known: Option<Nodes>,
     heartbeats: Arc<Heartbeats>,
     /// When the API server recovered from its last observed outage.
     api_recovered_at: Option<Time>,
@@ -199,11 +199,12 @@ impl Observer<'_> {
             // Make the next etcd probe a full one, which shows whether the hosts are up.
             self.draft.cell.probes.full_due = now;
         }
+        let pods = result.map_or_default(|result| result.pods.as_slice());
+        self.draft.cell.probes.nodes.pods.record(pods, now);
         let nodes = self.assess_nodes(&servers, result.map(|result| &result.nodes), began);
         let mut nodes = nodes.map(|nodes| self.draft.cell.backdate_node_verdicts(nodes));
         if let Some(nodes) = &mut nodes {
-            let pods = result.map_or_default(|result| result.pods.as_slice());
-            self.draft.cell.probes.nodes.pods.update(pods, nodes, now);
+            self.draft.cell.probes.nodes.pods.apply_to(nodes);
         }
         let hosts =
             result.map_or_default(|result| self.merge_host_readings(result.hosts.clone(), began));
@@ -224,7 +225,7 @@ impl Observer<'_> {
         self.draft.release_restored_nodes();
         self.draft.cleaner().end_outdated_node_runs();
         for id in self.draft.active_run_ids() {
-            self.draft.executor(id).cancel_if_node_replaced();
+            self.draft.executor(id).end_if_node_gone();
         }
         self.draft.incident_handler().open_alerted_incidents();
         self.draft
@@ -270,6 +271,7 @@ impl Observer<'_> {
         let (now, hosts) = (self.draft.now, self.hosts_of_nodes());
         let write_refusal = self.draft.cell.write_refusal_reason();
         let own_cordons = self.draft.cell.nodes_with_own_cordon();
+        let stopped = self.draft.cell.stopped_workers();
         let probes = &mut self.draft.cell.probes.nodes;
         let before = probes.observation.clone();
         let was_api_unresponsive = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
@@ -304,6 +306,7 @@ impl Observer<'_> {
                 .api_recovered_at
                 .is_none_or(|at| now.since(at) >= API_RECOVERY_SETTLE_TIME),
             hosts: &hosts,
+            stopped: &stopped,
             now,
         };
         let mut nodes = verdict::judge(

@@ -89,13 +89,15 @@ impl Cell {
                     format!("is {verdict} ({})", state.describe()),
                 )
             }
-            NodeVerdict::Excluded if disrupted.is_some() && state.node.cordoned => {
+            NodeVerdict::Excluded if disrupted.is_some() => {
                 let kind = if is_left_by_finished_run {
                     ProblemKind::NodeOutOfService
                 } else {
                     ProblemKind::NodeDown
                 };
-                (kind, down_since(), "is not ready, and quorate has cordoned it".into())
+                let how =
+                    if state.node.cordoned { "cordoned it" } else { "taken it out of service" };
+                (kind, down_since(), format!("is not ready, and quorate has {how}"))
             }
             NodeVerdict::Unknown if record().is_some() => (
                 ProblemKind::NodeDown,

@@ -51,6 +51,7 @@ impl MachinesFixture {
     /// Makes this the only node, on a host of the same name.
     fn set_node(&mut self, name: &str, node: Node) {
         let inputs = NodeVerdictInputs {
+            stopped: &BTreeMap::new(),
             nodes: &[(name.into(), Arc::new(node))].into_iter().collect(),
             read_error: None,
             heartbeats: &Heartbeats::default(),

@@ -15,6 +15,7 @@ pub fn ready_node() -> Node {
         taints: Vec::new(),
         cordoned: false,
         deleting: false,
+        has_attached_volumes: false,
         control_plane: false,
         can_run_agent: true,
         is_locked_down: false,

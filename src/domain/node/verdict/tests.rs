@@ -36,6 +36,7 @@ fn assess_with_leases(
     }
     let hosts = BTreeMap::new();
     let inputs = NodeVerdictInputs {
+        stopped: &BTreeMap::new(),
         nodes,
         read_error: unread,
         heartbeats: &heartbeats,
@@ -196,6 +197,7 @@ fn verdict_history_follows_node_uid() {
         let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
         let (heartbeats, hosts) = (Heartbeats::default(), BTreeMap::new());
         let inputs = NodeVerdictInputs {
+            stopped: &BTreeMap::new(),
             nodes: &nodes,
             read_error: None,
             heartbeats: &heartbeats,
@@ -230,6 +232,7 @@ fn is_flapping_after(probes: &[(u64, Option<bool>, u128)]) -> bool {
         let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
         let now = NOW.after(Duration::from_mins(minute));
         let inputs = NodeVerdictInputs {
+            stopped: &BTreeMap::new(),
             nodes: &nodes,
             read_error: None,
             heartbeats: &heartbeats,
@@ -290,6 +293,7 @@ fn graceful_shutdown_excludes_node_for_a_while() {
             [("n1".into(), Arc::new(Node { ready, ..ready_node() }))].into_iter().collect();
         let now = NOW.after(Duration::from_mins(minute));
         let inputs = NodeVerdictInputs {
+            stopped: &BTreeMap::new(),
             nodes: &nodes,
             read_error: None,
             heartbeats: &heartbeats,

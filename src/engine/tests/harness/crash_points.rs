@@ -322,11 +322,11 @@ impl Target for GatedTarget {
         self.0.look_at_hosts(hosts, now)
     }
 
-    fn stuck_pods<'a>(
+    fn node_pods<'a>(
         &'a self,
         node: &'a quorate_domain::base::id::NodeName,
-    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
-        self.0.stuck_pods(node)
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::NodePods>> {
+        self.0.node_pods(node)
     }
 
     fn probe_power<'a>(

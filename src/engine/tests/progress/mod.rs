@@ -1,5 +1,6 @@
 //! Repairs finish with the built-in timers, although first tries fail and operators answer late.
 
+mod cloud_nodes;
 mod members;
 mod nodes;
 mod paging;

@@ -21,7 +21,7 @@ use crate::{
 use quorate_domain::{
     base::text,
     host::machines::OUT_OF_SERVICE_TAINT,
-    node::evidence::StuckPods,
+    node::evidence::NodePods,
     rules::action::{ActionSpec, CallSuccess, ErrorKind, Failure, RequiredRbacRule, Role},
 };
 
@@ -133,16 +133,20 @@ fn standard_taint() -> Json {
     json!({"key": OUT_OF_SERVICE_TAINT, "value": "nodeshutdown", "effect": "NoExecute"})
 }
 
-/// The pods that the out-of-service taint would free to run elsewhere. Those of a `DaemonSet` cannot.
-pub(in crate::kubernetes) fn stuck_pod_names(pods: &[Json]) -> StuckPods {
+/// Finds the pods that could run elsewhere, which those of a `DaemonSet` cannot.
+pub(in crate::kubernetes) fn classify_pods(pods: &[Json]) -> NodePods {
     let taint = standard_taint();
     let is_daemon = |pod: &Json| {
         items(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["kind"] == "DaemonSet")
     };
-    let stuck = pods.iter().filter(|pod| must_leave(pod, &[&taint]) && !is_daemon(pod));
+    let workload: Vec<_> = pods.iter().filter(|pod| is_movable(pod) && !is_daemon(pod)).collect();
+    let stuck = workload.iter().filter(|pod| must_leave(pod, &[&taint]));
     let name =
         |pod: &Json| ["namespace", "name"].map(|key| text_field(&pod["metadata"], key)).join("/");
-    stuck.map(|pod| name(pod).into()).collect()
+    NodePods {
+        stuck: stuck.map(|pod| name(pod).into()).collect(),
+        has_workload: !workload.is_empty(),
+    }
 }
 
 /// Lists the node's pods and volume attachments that these taints have yet to remove.
@@ -183,10 +187,12 @@ fn is_finished(pod: &Json) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
+fn is_movable(pod: &Json) -> bool {
+    annotation(pod, MIRROR_ANNOTATION).is_none() && !is_finished(pod)
+}
+
 fn must_leave(pod: &Json, taints: &[&Json]) -> bool {
-    annotation(pod, MIRROR_ANNOTATION).is_none()
-        && !is_finished(pod)
-        && !taints.iter().all(|taint| tolerates_forever(pod, taint))
+    is_movable(pod) && !taints.iter().all(|taint| tolerates_forever(pod, taint))
 }
 
 /// Whether the pod tolerates the taint without a time limit. As in Kubernetes, the first matching toleration applies.

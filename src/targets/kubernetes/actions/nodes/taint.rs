@@ -18,6 +18,7 @@ use crate::dispatch::action::{
 };
 use quorate_domain::{
     host::machines::OUT_OF_SERVICE_TAINT,
+    node::others::CLOUD_SHUTDOWN_TAINT,
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
@@ -29,8 +30,6 @@ use quorate_domain::{
 
 /// The annotation that records which run added each taint, as the JSON `{"KEY:EFFECT": "RUN"}`.
 const TAINTED_BY_ANNOTATION: &str = "quorate.dev/tainted-by";
-/// The taint by which a cloud provider reports that the machine is off.
-const CLOUD_SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
 /// The ports of sshd and the kubelet, which a firewall is the most likely to allow.
 const LIVENESS_PORTS: [u16; 2] = [22, 10250];
 /// The most node addresses to test, because a kubelet can report any number.
