@@ -29,7 +29,7 @@ spec:
           If the machine of ${params.node} still runs, log in and restart its kubelet first. A node that is only cut off from
           the network is silent too, and its pods would keep writing to volumes that others then use. Switch the machine
           off before you attest it.${cluster.has_power
-          ? " If you can repair its power controller, deny this request to be offered a fence instead." : ""}
+          ? " To be offered a fence instead, repair its power controller. If a fence has failed, also retry the incident." : ""}
 
     # Request the attestation.
     - name: ask

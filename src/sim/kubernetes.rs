@@ -60,6 +60,8 @@ pub(super) struct SimNode {
     pub(super) is_cleared: bool,
     /// Whether it has a pod that cannot end while the node is unreachable or broken.
     pub(super) has_stateful_pod: bool,
+    /// The address at which its machine responds although its kubelet and its agent do not.
+    pub(super) responding_address: Option<std::net::IpAddr>,
     /// The status of each condition other than `Ready`.
     pub(super) conditions: BTreeMap<String, bool>,
 }
@@ -79,6 +81,7 @@ impl SimNode {
             is_drained: false,
             is_cleared: false,
             has_stateful_pod: false,
+            responding_address: None,
             conditions: BTreeMap::new(),
         }
     }

@@ -110,6 +110,13 @@ impl FakeTarget {
         }
     }
 
+    /// Sets the address at which a node's machine responds although its kubelet and its agent do not.
+    pub fn set_responding_address(&self, name: &str, address: Option<std::net::IpAddr>) {
+        if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
+            node.responding_address = address;
+        }
+    }
+
     /// Whether a node's kubelet reports it as ready.
     pub fn is_node_ready(&self, name: &str) -> bool {
         let world = self.lock_model();

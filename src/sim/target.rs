@@ -244,6 +244,13 @@ impl Target for FakeTarget {
         Box::pin(async move { self.pods_on(node.as_str()) })
     }
 
+    fn responding_address<'a>(
+        &'a self,
+        node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<std::net::IpAddr>> {
+        Box::pin(async move { self.lock_model().kubernetes.nodes.get(node)?.responding_address })
+    }
+
     fn probe_power<'a>(
         &'a self,
         host: &'a HostName,

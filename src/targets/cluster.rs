@@ -428,6 +428,13 @@ impl Target for InventoryTarget {
         Box::pin(async move { self.kubernetes.as_ref()?.list_node_pods(node).await })
     }
 
+    fn responding_address<'a>(
+        &'a self,
+        node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<std::net::IpAddr>> {
+        Box::pin(async move { self.kubernetes.as_ref()?.responding_address(node).await })
+    }
+
     fn probe_power<'a>(
         &'a self,
         host: &'a HostName,

@@ -224,6 +224,14 @@ pub trait Target: Send + Sync + Debug {
         Box::pin(std::future::ready(None))
     }
 
+    /// An address of an unreachable node at which something responds, so that its machine may still run.
+    fn responding_address<'a>(
+        &'a self,
+        _node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<std::net::IpAddr>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Reads a host's power controller. If `identify` is true, then also asks the host for its identity.
     fn probe_power<'a>(
         &'a self,

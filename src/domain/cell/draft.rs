@@ -102,6 +102,9 @@ impl CellDraft {
             Input::EtcdProbeFailed(why) => self.observer().handle_probe_failure(why),
             Input::PowerProbed(found) => self.observer().apply_power_probe(found),
             Input::NodesProbed(result) => self.observer().apply_node_probe(result.as_deref()),
+            Input::AddressProbed(attestation, responding) => {
+                self.command_handler().finish_attestation(attestation, *responding);
+            }
             Input::Queried { incident, began, results } => {
                 self.observer().apply_query_results(*incident, *began, results);
             }

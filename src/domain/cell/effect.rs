@@ -25,6 +25,8 @@ pub enum Effect {
     ProbeNodes(NodeProbeRequest),
     /// Probes power controllers. Yields `PowerProbed`.
     ProbePower(PowerProbeRequest),
+    /// Tests the addresses of a node that an operator attests as off. Yields `AddressProbed`.
+    ProbeAddress(PendingAttestation),
     /// Runs an incident's Prometheus queries. Yields `Queried`.
     Query {
         /// The incident.
@@ -59,6 +61,17 @@ pub enum Effect {
     Unclaim(RunId),
     /// Replies to an operator's command.
     Answer(Ticket, Result<CommandReply, OperatorCommandError>),
+}
+
+/// An operator's statement that a node is off, which gets its reply once the node's addresses are tested.
+#[derive(Clone, Debug)]
+pub struct PendingAttestation {
+    /// The command's ticket.
+    pub ticket: Ticket,
+    /// The node.
+    pub node: crate::base::id::NodeName,
+    /// The operator and the reason.
+    pub attribution: crate::base::attribution::Attribution,
 }
 
 /// One of a response's Prometheus queries.

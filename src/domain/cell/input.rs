@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     CellConfig,
     commands::types::{OperatorCommand, Ticket},
-    effect::{CallKey, NamedPrometheusQuery},
+    effect::{CallKey, NamedPrometheusQuery, PendingAttestation},
 };
 use crate::{
     alert::Alert,
@@ -47,6 +47,8 @@ pub enum Input {
     NodesProbed(Option<Box<NodeProbeResult>>),
     /// A probe of power controllers has finished.
     PowerProbed(Vec<(crate::base::id::HostName, crate::host::power::PowerReading)>),
+    /// The addresses of an attested node were tested. Holds one at which something responds.
+    AddressProbed(PendingAttestation, Option<std::net::IpAddr>),
     /// An incident's queries have finished.
     Queried {
         /// The incident.

@@ -201,6 +201,9 @@ impl EffectRunner {
             Effect::ProbeNodes(wanted) => {
                 self.spawn_node_probe(name, target, wanted, limit, cell_cancel);
             }
+            Effect::ProbeAddress(wanted) => {
+                self.spawn_address_probe(name, target, wanted, cell_cancel);
+            }
             Effect::Query { incident, began, queries } => {
                 self.spawn_queries(name, target, (incident, began, queries), limit, cell_cancel);
             }

@@ -20,7 +20,7 @@ use crate::{
 use quorate_domain::{
     base::id::ClusterName,
     cell::{
-        effect::NodeProbeRequest,
+        effect::{NodeProbeRequest, PendingAttestation},
         input::{Input, NodeProbeResult},
     },
     inventory::Cluster,
@@ -34,6 +34,9 @@ const WATCH_RESTART_DELAY: Duration = Duration::from_mins(1);
 
 /// The timeout for removing all marks that one run left on Kubernetes objects.
 const MARK_REMOVAL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The timeout for testing the addresses of an attested node, while the operator waits.
+const ADDRESS_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl EffectRunner {
     /// Probes the API servers and nodes. Separate limits keep hung API servers from delaying etcd probes.
@@ -72,6 +75,24 @@ impl EffectRunner {
         };
         self.spawn_cell_task(name, cell_cancel.looks.clone(), Duration::MAX, work, |_| {
             Input::NodesProbed(None)
+        });
+    }
+
+    /// Tests the addresses of an attested node. Its release tests them again, so a failure counts as no response.
+    pub(super) fn spawn_address_probe(
+        &self,
+        name: &ClusterName,
+        target: Arc<dyn Target>,
+        attestation: PendingAttestation,
+        cell_cancel: &CellCancelTokens,
+    ) {
+        let failed = Input::AddressProbed(attestation.clone(), None);
+        let work = async move {
+            let responding = target.responding_address(&attestation.node).await;
+            Input::AddressProbed(attestation, responding)
+        };
+        self.spawn_cell_task(name, cell_cancel.looks.clone(), ADDRESS_PROBE_TIMEOUT, work, |_| {
+            failed
         });
     }
 

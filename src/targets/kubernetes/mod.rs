@@ -32,7 +32,7 @@ mod proxy;
 mod servers;
 pub(crate) mod statefulset;
 
-use std::{fmt, time::Instant};
+use std::{fmt, net::IpAddr, time::Instant};
 
 use futures::future::{join_all, join3};
 use tokio::time::timeout;
@@ -142,6 +142,13 @@ impl KubernetesTarget {
         let read = timeout(self.access.limit, objects::get_via_access(&self.access, &path)).await;
         let (_, list) = read.ok()?.ok()?;
         Some(actions::nodes::pods_gone::classify_pods(list["items"].as_array()?))
+    }
+
+    /// An address of a node at which something responds. `None` also if the node cannot be read.
+    pub(crate) async fn responding_address(&self, node: &NodeName) -> Option<IpAddr> {
+        let path = format!("/api/v1/nodes/{}", objects::validate_object_name(node.as_str()).ok()?);
+        let (_, node) = objects::get_via_access(&self.access, &path).await.ok()?;
+        actions::nodes::taint::find_responding_address(&node).await
     }
 
     /// Publishes a notice as an event. Events are sent one at a time, so that a burst does not delay other work.

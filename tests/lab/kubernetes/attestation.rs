@@ -7,7 +7,7 @@ use super::{
     rbac::{await_node_verdict, is_node_unmarked, propose_manual_run, role_without_verb},
 };
 use crate::{
-    harness::{LabEtcdBuilder, LabKubernetes},
+    harness::{HostNamespaces, LabEtcdBuilder, LabKubernetes},
     steps::{CLUSTER, await_run, cli_stdout},
 };
 
@@ -47,4 +47,31 @@ fn attested_node_is_released_with_its_role() {
     assert!(!has_pod());
     let node = kubernetes.get("/api/v1/nodes/n4");
     assert!(!node["spec"]["taints"].to_string().contains("out-of-service"), "{node}");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn partitioned_node_is_refused_at_once() {
+    let name = "kubernetes::attestation::partitioned_node_is_refused_at_once";
+    HostNamespaces::run_test(1, name, |hosts| {
+        let etcd = LabEtcdBuilder::with_members(1).start();
+        let kubernetes = LabKubernetes::start_with_nodes(&etcd, &["n1", "n2", "n3"]);
+        let section = json!({"kubeconfig": kubernetes.kubeconfig()});
+        let quorate = managed_cluster_setup(&etcd, &section).start();
+        await_node_verdict(&quorate, "n3", "ready");
+        kubernetes.set_kubelet_running("n3", false);
+        await_node_verdict(&quorate, "n3", "unreachable");
+        let attest_at = |address: &str| {
+            let addresses = json!([{"type": "InternalIP", "address": address}]);
+            kubernetes
+                .patch("/api/v1/nodes/n3/status", &json!({"status": {"addresses": addresses}}));
+            quorate.cli(&["attest", CLUSTER, "n3", "--off", "--reason", "unplugged"])
+        };
+        let refusal = attest_at(&hosts.address(1).to_string());
+        assert_ne!(refusal.code, 0);
+        assert!(refusal.stderr.contains("responds at its address"), "{}", refusal.stderr);
+        // An unused address on the test's own bridge.
+        assert_eq!(attest_at("10.99.0.101").code, 0);
+        await_run(&quorate, &["succeeded"]);
+    });
 }

@@ -12,7 +12,10 @@ use crate::{
         id::{LossId, RunId},
         text,
     },
-    cell::{effect::Effect, problems::Command},
+    cell::{
+        effect::{Effect, PendingAttestation},
+        problems::Command,
+    },
     etcd::recovery::loss::LossState,
     journal::{
         disruptions::DisruptionEvent,
@@ -58,7 +61,18 @@ impl CommandHandler<'_> {
             self.draft.observer().request_preflight(ticket);
             return;
         }
+        if let OperatorCommand::AttestOff(_, node, attribution) = command {
+            return self.begin_attestation(PendingAttestation { ticket, node, attribution });
+        }
         let result = self.execute(command);
+        self.reply(ticket, result);
+    }
+
+    pub(super) fn reply(
+        &mut self,
+        ticket: Ticket,
+        result: Result<CommandReply, OperatorCommandError>,
+    ) {
         if result.is_ok() {
             self.draft.withdraw_outdated_requests();
             self.draft.observer().schedule_full_probe(); // A command such as `attest` can change the verdict.
@@ -90,9 +104,6 @@ impl CommandHandler<'_> {
             OperatorCommand::Attest { member, attribution, terms, .. } => {
                 self.attest(member, attribution, terms)
             }
-            OperatorCommand::AttestOff(_, node, attribution) => {
-                self.attest_node_off(&node, attribution)
-            }
             OperatorCommand::Revoke(_, member, attribution) => {
                 self.revoke_attestation(member, &attribution).map(CommandReply::from)
             }
@@ -119,7 +130,9 @@ impl CommandHandler<'_> {
             }
             OperatorCommand::Run(request) => self.start_manual_run(*request).map(started_reply),
             // `handle_command` handles these, and replies when the probe or check finishes.
-            OperatorCommand::Probe(_) | OperatorCommand::Preflight(_) => Ok(String::new().into()),
+            OperatorCommand::Probe(_)
+            | OperatorCommand::Preflight(_)
+            | OperatorCommand::AttestOff(..) => Ok(String::new().into()),
         }
     }
 

@@ -4,7 +4,7 @@
 //! approves such a run. It therefore covers one Node UID and one outage, and ends with that run. The run is cancelled
 //! if the node reports again, or if it cannot start within an hour.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     CommandHandler,
@@ -17,7 +17,10 @@ use crate::{
         time::Time,
     },
     cell::{
-        Cell, CellDraft, admit::guards::preview::OVERRIDABLE_GUARDS, commands::types::CommandReply,
+        Cell, CellDraft,
+        admit::guards::preview::OVERRIDABLE_GUARDS,
+        commands::types::CommandReply,
+        effect::{Effect, PendingAttestation},
     },
     etcd::probe::reading::Reading,
     host::power::PowerState,
@@ -35,8 +38,13 @@ use crate::{
 const RELEASE_PLAYBOOK: &str = "node-release";
 
 impl Cell {
-    /// Why a node cannot be attested as off.
-    fn node_attestation_refusal(&self, name: &NodeName, now: Time) -> Option<String> {
+    /// Why a node cannot be attested as off. `responding` is an address of it at which something responds.
+    fn node_attestation_refusal(
+        &self,
+        name: &NodeName,
+        responding: Option<IpAddr>,
+        now: Time,
+    ) -> Option<String> {
         let Some(state) = self.node(name.as_str()) else {
             let cluster = self.name();
             return Some(format!(
@@ -49,6 +57,12 @@ impl Cell {
                 state.why
             ));
         }
+        if let Some(address) = responding {
+            return Some(format!(
+                "{name} is not off: something responds at its address {address}. If its machine runs, restart its kubelet. \
+                 Otherwise check that you switched off the right machine, and that no firewall responds in its place."
+            ));
+        }
         let host = state.host.as_ref();
         let reading = host.and_then(|host| self.last_kubernetes_observation()?.hosts.get(host));
         let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
@@ -58,6 +72,11 @@ impl Cell {
             "its host answers"
         } else if power.is_some_and(|power| power != PowerState::Off) {
             "its power controller reports it as on"
+        } else if state.node.ready.as_ref().is_some_and(|ready| ready.is_true.is_some()) {
+            // The out-of-service taint would be refused.
+            return Some(format!(
+                "Kubernetes has not marked {name} as unreachable yet. Try again in a minute, or check the controller manager."
+            ));
         } else {
             return None;
         };
@@ -87,18 +106,37 @@ impl CellDraft {
 }
 
 impl CommandHandler<'_> {
-    pub(super) fn attest_node_off(
+    /// Refuses an attestation that the last probes contradict, and otherwise has the node's addresses tested.
+    pub(super) fn begin_attestation(&mut self, attestation: PendingAttestation) {
+        match self.draft.cell.node_attestation_refusal(&attestation.node, None, self.draft.now) {
+            Some(why) => self.reply(attestation.ticket, Err(OperatorCommandError::Invalid(why))),
+            None => self.draft.effects.push(Effect::ProbeAddress(attestation)),
+        }
+    }
+
+    /// Accepts or refuses an attestation once the node's addresses are tested.
+    pub(in crate::cell) fn finish_attestation(
+        &mut self,
+        attestation: &PendingAttestation,
+        responding: Option<IpAddr>,
+    ) {
+        let result = self.attest_node_off(&attestation.node, responding, &attestation.attribution);
+        self.reply(attestation.ticket, result);
+    }
+
+    fn attest_node_off(
         &mut self,
         node: &NodeName,
-        attribution: Attribution,
+        responding: Option<IpAddr>,
+        attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
-        if let Some(why) = cell.node_attestation_refusal(node, self.draft.now) {
+        if let Some(why) = cell.node_attestation_refusal(node, responding, self.draft.now) {
             return Err(OperatorCommandError::Invalid(why));
         }
         let attribution = Attribution {
             reason: format!("attested that {node} is off: {}", attribution.reason),
-            ..attribution
+            by: attribution.by.clone(),
         };
         let open = cell.state.open_runs().find(|run| {
             run.attested_node() == Some(node) && run.is_active() && run.unwind.is_none()
@@ -119,8 +157,7 @@ impl CommandHandler<'_> {
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
         attested.insert(run, attribution);
         let text = format!(
-            "{node} is attested as off. Keep it off until {} has moved its pods. The run fails if the node's address \
-             still answers.",
+            "{node} is attested as off. Keep it off until {} has moved its pods.",
             run.short()
         );
         Ok(CommandReply::from(text).then_watch(run))

@@ -9,9 +9,10 @@ use crate::{
         id::{IncidentId, RunId},
         text,
     },
-    cell::{commands::types::CommandReply, problems::Command},
+    cell::{Cell, commands::types::CommandReply, problems::Command},
     incident::{Incident, IncidentEvent, IncidentRecord},
     journal::record::Record,
+    run::event::Outcome,
 };
 
 /// The longest snooze. A longer hold belongs in the configuration, where others can see it.
@@ -73,8 +74,9 @@ impl CommandHandler<'_> {
         attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
+        let fallback = self.draft.incident(incident).and_then(|it| cell.request_after_failure(it));
         let is_over_unhealthy_limit =
-            cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
+            cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, fallback)?);
         let others = cell.state.open_incidents().filter(|other| {
             is_over_unhealthy_limit
                 && other.id != incident
@@ -82,6 +84,13 @@ impl CommandHandler<'_> {
                 && cell.is_held_by_unhealthy_limit(other)
         });
         let others: Vec<_> = others.map(|other| other.id).take(RETRIED_TOGETHER_MAX - 1).collect();
+        if let Some(request) = fallback {
+            let why = format!(
+                "The request is withdrawn, because {} retried an earlier repair.",
+                attribution.by
+            );
+            self.draft.executor(request).cancel(request, &why);
+        }
         for &incident in [incident].iter().chain(&others) {
             let event = IncidentEvent::IncidentRetried {
                 by: attribution.by.clone(),
@@ -131,5 +140,19 @@ impl CommandHandler<'_> {
             None => return Ok(incident),
         };
         Err(OperatorCommandError::Conflict { message, run })
+    }
+}
+
+impl Cell {
+    /// An incident's open request, if it is there only because an earlier rung with `retry` has failed.
+    fn request_after_failure(&self, incident: &Incident) -> Option<RunId> {
+        let request = self.run_awaiting_approval_without_locks(incident)?;
+        let ladder = &self.response(incident.subject.response.as_str())?.ladder;
+        let mut earlier = ladder.iter().take_while(|rung| rung.playbook != request.plan.playbook);
+        let has_failure = earlier.any(|rung| {
+            let last = self.results_since_retry(incident, &rung.playbook).next_back();
+            rung.is_retried && last.is_some_and(|(_, outcome)| outcome != Outcome::Succeeded)
+        });
+        has_failure.then_some(request.id)
     }
 }

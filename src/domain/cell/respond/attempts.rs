@@ -7,10 +7,7 @@ use crate::{
         text,
         time::Time,
     },
-    cell::{
-        admit::guards::ladder::{is_unanswered, was_node_busy},
-        effect::TelemetryEvent,
-    },
+    cell::{admit::guards::ladder::is_unanswered, effect::TelemetryEvent},
     incident::{
         IncidentEvent, Streaks,
         backoff::{Attempt, Subject},
@@ -82,7 +79,8 @@ impl IncidentHandler<'_> {
             || incident.snooze_at(self.draft.now).is_some();
         let continues_ladder = !stops_ladder
             && response.is_some_and(|one| {
-                incident.next_rung < one.ladder.len() && !was_node_busy(one, run)
+                incident.next_rung < one.ladder.len()
+                    && !self.draft.cell.leaves_rung_untried(incident, one, run)
             })
             && (has_failed || will_ask_again || (is_optional && run.approval_failure().is_some()));
         let is_last = !continues_ladder && incident.open_runs().all(|(open, _)| open == run.id);

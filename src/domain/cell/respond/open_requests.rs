@@ -17,7 +17,10 @@ use crate::{
 
 impl Cell {
     /// The incident's only open run, if it waits for approval and holds no lock.
-    pub(super) fn run_awaiting_approval_without_locks(&self, incident: &Incident) -> Option<&Run> {
+    pub(in crate::cell) fn run_awaiting_approval_without_locks(
+        &self,
+        incident: &Incident,
+    ) -> Option<&Run> {
         let mut open = incident.open_runs();
         let run = self.state.runs.get(&open.next()?.0)?;
         (open.next().is_none() && run.awaits_approval_before_changes() && !self.holds_locks(run))

@@ -329,6 +329,13 @@ impl Target for GatedTarget {
         self.0.node_pods(node)
     }
 
+    fn responding_address<'a>(
+        &'a self,
+        node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<std::net::IpAddr>> {
+        self.0.responding_address(node)
+    }
+
     fn probe_power<'a>(
         &'a self,
         host: &'a HostName,

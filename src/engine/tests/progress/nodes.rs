@@ -139,6 +139,72 @@ async fn read_only_controller_rolls_back_and_asks_for_attestation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn attestation_is_refused_while_the_address_responds() {
+    let bed = start(cluster(6), Mode::Auto).await;
+    bed.target.set_machine_state("n4", SimulatedMachineState::Hung);
+    bed.target.set_responding_address("n4", Some([10, 0, 0, 4].into()));
+    let release = wait_for_request(&bed, "node-release").await;
+    let refusal = attest_off(&bed, "n4").await.unwrap_err().to_string();
+    assert!(refusal.contains("responds at its address 10.0.0.4"), "{refusal}");
+    assert!(cell(&bed).state.runs[&release.id].is_awaiting_approval());
+    bed.target.set_responding_address("n4", None);
+    attest_off(&bed, "n4").await.unwrap();
+    wait_for_run(&bed, "node-release", has_succeeded).await;
+}
+
+/// Approves the fence of `n4`, and waits until it has failed because the node could not be cordoned.
+async fn fail_fence(bed: &EngineHarness, kind: ErrorKind) {
+    let fence = wait_for_request(bed, "node-fence").await;
+    break_action(bed, "kubernetes.cordon", kind);
+    bed.approve(&fence, None).await.unwrap();
+    let has_ended = async |bed: &EngineHarness| cell(bed).state.runs[&fence.id].finished.is_some();
+    bed.wait_until(300, "the fence fails", has_ended).await;
+    bed.target.clear_action_faults("kubernetes.cordon");
+}
+
+async fn hang_n4() -> EngineHarness {
+    let bed = start(cluster(6).with_power(["n4"]), Mode::Auto).await;
+    bed.target.set_machine_state("n4", SimulatedMachineState::Hung);
+    bed
+}
+
+#[tokio::test(start_paused = true)]
+async fn fence_is_offered_again_after_a_transient_failure() {
+    for kind in [ErrorKind::Unavailable, ErrorKind::RefusedByGuard] {
+        let bed = hang_n4().await;
+        fail_fence(&bed, kind).await;
+        bed.advance_secs(90).await;
+        assert_eq!(runs_of(&bed, "node-release").len(), 0, "{kind:?}");
+        bed.approve(&wait_for_request(&bed, "node-fence").await, None).await.unwrap();
+        wait_for_run(&bed, "node-fence", has_succeeded).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_transient_failures_lead_to_a_release() {
+    let bed = hang_n4().await;
+    for _ in 0..3 {
+        fail_fence(&bed, ErrorKind::Unavailable).await;
+    }
+    wait_for_request(&bed, "node-release").await;
+    assert_eq!(runs_of(&bed, "node-fence").len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_offers_a_failed_fence_instead_of_the_release() {
+    let bed = hang_n4().await;
+    fail_fence(&bed, ErrorKind::Denied).await;
+    let release = wait_for_request(&bed, "node-release").await;
+    let retry = OperatorCommand::Retry(release.incident.unwrap(), sample_attribution());
+    bed.command(retry).await.unwrap();
+    bed.advance_secs(30).await;
+    assert_eq!(cell(&bed).state.runs[&release.id].state(), "cancelled");
+    let fence = runs_of(&bed, "node-fence").into_iter().find(Run::is_awaiting_approval).unwrap();
+    bed.approve(&fence, None).await.unwrap();
+    wait_for_run(&bed, "node-fence", has_succeeded).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn drain_leaves_the_pods_on_offer() {
     let bed = start(cluster(6), Mode::Auto).await;
     bed.target.set_machine_state("n4", SimulatedMachineState::Off);

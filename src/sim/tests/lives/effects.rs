@@ -63,6 +63,7 @@ impl FaultSimulation {
             Effect::FetchAlerts
             | Effect::ProbeNodes(_)
             | Effect::ProbePower(_)
+            | Effect::ProbeAddress(_)
             | Effect::Query { .. }
             | Effect::Unmark(..)
             | Effect::Clean(..)

@@ -6,7 +6,11 @@
 use std::time::Duration;
 
 use crate::{
-    base::{id::PlaybookName, text, time::Time},
+    base::{
+        id::{PlaybookName, RunId},
+        text,
+        time::Time,
+    },
     cell::{Cell, admit::policy::ModeDecision, respond::fault::component_for},
     incident::{
         Incident,
@@ -138,15 +142,12 @@ impl<'r> Ladder<'_, 'r> {
         self.cell.state.runs.get(id)
     }
 
-    /// Whether the last run of the rung that came to a result has failed.
+    /// Whether the last run of the rung that came to a result has failed, and no operator has asked for a retry since.
     fn has_failed(&self, rung: &Rung) -> bool {
-        let mut tries =
-            self.incident.runs.iter().rev().filter(|(_, name, _)| *name == rung.playbook);
-        let last = tries.find(|(.., outcome)| outcome.is_some_and(|it| it != Outcome::Cancelled));
-        last.is_some_and(|(id, _, outcome)| {
-            let was_busy = |run| was_node_busy(self.response, run);
-            *outcome != Some(Outcome::Succeeded)
-                && !self.cell.state.runs.get(id).is_some_and(was_busy)
+        let last = self.cell.results_since_retry(self.incident, &rung.playbook).next_back();
+        last.is_some_and(|(id, outcome)| {
+            let is_untried = |run| self.cell.leaves_rung_untried(self.incident, self.response, run);
+            outcome != Outcome::Succeeded && !self.cell.state.runs.get(&id).is_some_and(is_untried)
         })
     }
 
@@ -170,14 +171,47 @@ pub(in crate::cell) fn is_unanswered(response: &Response, run: &Run) -> bool {
     response.approval.is_renewed && run.denied.is_none() && run.approval_failure().is_some()
 }
 
-/// Whether a node's repair failed because something else was working on the node. Its rung has then not really been
-/// tried, so the ladder does not move on to a harsher one.
-pub(in crate::cell) fn was_node_busy(response: &Response, run: &Run) -> bool {
-    response.about == RepairComponent::Node
-        && run.first_failure().is_some_and(|failure| failure.kind == ErrorKind::Conflict)
-}
-
 impl Cell {
+    /// An incident's runs of a playbook that came to a result, and began after an operator's last retry.
+    pub(in crate::cell) fn results_since_retry(
+        &self,
+        incident: &Incident,
+        playbook: &PlaybookName,
+    ) -> impl DoubleEndedIterator<Item = (RunId, Outcome)> {
+        incident.runs.iter().filter_map(move |(id, name, outcome)| {
+            let outcome = outcome.filter(|it| name == playbook && *it != Outcome::Cancelled)?;
+            let is_earlier = |run: &Run| Some(run.started_at) < incident.retried_at;
+            (!self.state.runs.get(id).is_some_and(is_earlier)).then_some((*id, outcome))
+        })
+    }
+
+    /// Whether a node's repair failed without its rung having really been tried, so that the ladder does not move on to
+    /// a harsher one. That is so if something else was working on the node. For a rung with `retry`, it is also so if a
+    /// transient cause stopped the run before its point of no return, until that has happened `guards.attempts` times.
+    pub(in crate::cell) fn leaves_rung_untried(
+        &self,
+        incident: &Incident,
+        response: &Response,
+        run: &Run,
+    ) -> bool {
+        let Some(failure) = run.first_failure().filter(|_| response.about == RepairComponent::Node)
+        else {
+            return false;
+        };
+        // Before its request the run had passed its checks, so a later refusal comes from a change in between.
+        let is_transient = failure.may_be_transient()
+            || (failure.kind == ErrorKind::RefusedByGuard && run.approval.is_some());
+        let has_stopped_early = run.approval_failure().is_none()
+            && run.point_of_no_return.is_none()
+            && run.plan.steps.iter().any(|step| step.irreversible);
+        let results = self.results_since_retry(incident, &run.plan.playbook);
+        let failures =
+            1 + results.filter(|(id, it)| *id != run.id && *it != Outcome::Succeeded).count();
+        let may_repeat = response.retries(&run.plan.playbook)
+            && failures < response.guards.attempts.max as usize;
+        failure.kind == ErrorKind::Conflict || (is_transient && has_stopped_early && may_repeat)
+    }
+
     /// The run whose `escalate` step has handed an incident to an operator, until the operator retries it.
     pub fn escalating_run(&self, incident: &Incident) -> Option<&Run> {
         let (id, ..) = incident.runs.last().filter(|(.., outcome)| outcome.is_some())?;

@@ -5,4 +5,4 @@ pub(super) mod delete;
 pub(super) mod joining;
 pub(in crate::kubernetes) mod pods_gone;
 pub(in crate::kubernetes) mod subject;
-pub(super) mod taint;
+pub(in crate::kubernetes) mod taint;

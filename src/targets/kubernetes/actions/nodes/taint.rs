@@ -183,9 +183,7 @@ async fn ensure_powered_off(subject: &FetchedObject, off: Option<&str>) -> Resul
     if subject.ready_status() != "Unknown" {
         return refused("the node's kubelet is responding");
     }
-    let is_shut_down =
-        taints(&subject.object).iter().any(|taint| taint["key"] == CLOUD_SHUTDOWN_TAINT);
-    if is_shut_down {
+    if is_shut_down(&subject.object) {
         return Ok(());
     }
     if off.is_none_or(|off| off.trim().is_empty()) {
@@ -202,8 +200,16 @@ async fn ensure_powered_off(subject: &FetchedObject, off: Option<&str>) -> Resul
     })
 }
 
-/// A node address that accepts or refuses a connection. Either shows a running kernel, even without any service.
-async fn find_responding_address(node: &Json) -> Option<IpAddr> {
+fn is_shut_down(node: &Json) -> bool {
+    taints(node).iter().any(|taint| taint["key"] == CLOUD_SHUTDOWN_TAINT)
+}
+
+/// A node address that accepts or refuses a connection. Either shows a running kernel, even without any service. `None`
+/// if the cloud reports the machine as off, because the address may then belong to another.
+pub(in crate::kubernetes) async fn find_responding_address(node: &Json) -> Option<IpAddr> {
+    if is_shut_down(node) {
+        return None;
+    }
     let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
     let own = addresses.filter(|entry| entry["type"] == "InternalIP");
     let own: Vec<IpAddr> =
