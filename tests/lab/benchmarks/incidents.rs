@@ -17,6 +17,7 @@ use crate::{
     harness::HostNamespaces,
 };
 
+mod fleet;
 mod members;
 mod nodes;
 mod policy;
@@ -144,6 +145,8 @@ fn of_one_case() {
         "node-fenced" => (1, nodes::one_fenced),
         "node-attested" => (1, nodes::one_attested),
         "eight-nodes" => (1, nodes::eight_fenced),
+        "monitoring-node" => (1, fleet::monitoring_node_fenced),
+        "own-response" => (1, fleet::own_response_waiting),
         _ => panic!("unknown row {row}"),
     };
     HostNamespaces::run_test(hosts, TEST, |hosts| run(&Case::from_env(), hosts));

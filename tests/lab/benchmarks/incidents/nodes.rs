@@ -45,7 +45,7 @@ pub(super) enum PowerControl {
 /// Nodes that run the pods of one `StatefulSet`.
 pub(super) struct Workload<'k> {
     pub(super) etcd: &'k LabEtcd,
-    kubernetes: &'k LabKubernetes,
+    pub(super) kubernetes: &'k LabKubernetes,
     workers: LabWorkers<'k>,
     dir: TestDir,
 }
@@ -159,7 +159,10 @@ pub(super) fn with_nodes(
             kubernetes.get(&format!("/api/v1/nodes/{node}"))["spec"]["taints"].is_null()
         });
     }
-    kubernetes.create_object("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set(count));
+    kubernetes.create_object(
+        "/apis/apps/v1/namespaces/default/statefulsets",
+        &stateful_set("store", count),
+    );
 
     let mut nodes = workers.kubernetes_config_section(&program_under_test())["nodes"].take();
     let transport = write_script(dir.path(), "transport", TRANSPORT);
@@ -187,12 +190,12 @@ pub(super) fn with_nodes(
     body(&workload, &mut deployment);
 }
 
-fn stateful_set(replicas: u8) -> Value {
-    let labels = json!({"app": "store"});
+pub(super) fn stateful_set(name: &str, replicas: u8) -> Value {
+    let labels = json!({"app": name});
     // A tenth of a simulated node's CPUs makes the scheduler prefer empty nodes.
     let container = json!({"name": "store", "image": "lab.example/base", "resources": {"requests": {"cpu": "100"}}});
     let pod = json!({"containers": [container]});
-    json!({"metadata": {"name": "store"}, "spec": {
+    json!({"metadata": {"name": name}, "spec": {
         "replicas": replicas, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},
         "template": {"metadata": {"labels": labels}, "spec": pod},
     }})
