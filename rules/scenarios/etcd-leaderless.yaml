@@ -141,3 +141,36 @@ spec:
     - {at: 5s, alert: {labels: {alertname: etcdNoLeader}}}
   expect:
     - {by: 3m, run: succeeded, playbook: etcd-leaderless, runs: 2}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-leaderless-hung-majority
+  description: Two of three members hang. They are diagnosed, and restarted after approval, also in auto mode.
+spec:
+  response: etcd-leaderless
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: hung, m3: hung}}}
+    - {at: 5s, alert: {labels: {alertname: etcdNoLeader}}}
+    - {at: 2m, approve: true}
+  expect:
+    - {at: 1m50s, run: awaiting_approval, playbook: etcd-restart-majority}
+    - {by: 3m, run: succeeded, playbook: etcd-restart-majority, steps: [kill, start]}
+    - {at: 3m, state: {etcd.verdict: healthy}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-leaderless-all-hang
+  description: Every member hangs, so none reports the missing leader. The first to restart finds no quorum.
+spec:
+  response: etcd-leaderless
+  cluster: {mode: propose}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m1: hung, m2: hung, m3: hung}}}
+    - {at: 5s, alert: {labels: {alertname: etcdNoLeader}}}
+    - {at: 2m, approve: true}
+  expect:
+    - {by: 3m, run: succeeded, playbook: etcd-restart-majority}
+    - {at: 3m, state: {etcd.verdict: healthy}}

@@ -33,6 +33,25 @@ pub(super) fn check_others_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
     })
 }
 
+/// Requires that the fences still hold. An unreachable host is left to the gate that looks for a second cluster.
+pub(super) fn check_still_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
+    let history = facts.history;
+    let mut fenced = Vec::new();
+    for member in other_voters(facts) {
+        if history.has_done(Role::MoveOut, member)
+            && !history.has_done(Role::AddLearner, member)
+            && facts.is_reachable(member)?
+        {
+            // An operator may have added it to the new cluster.
+            let etcd = facts.etcd_judgement()?;
+            let is_listed = etcd.voters_current && facts.member_state(member)?.started.is_some();
+            fenced.extend((!is_listed).then_some(member));
+        }
+    }
+    facts.prefetch(fenced.iter().map(|member| SafetyRead::Service((*member).to_owned())))?;
+    fenced.into_iter().try_for_each(|member| check_service_fenced(facts, member))
+}
+
 /// The old voters apart from the survivor.
 fn other_voters<'a>(facts: &SafetyCheckInput<'a>) -> Vec<&'a str> {
     let (history, survivor) = (facts.history, facts.history.survivor());

@@ -12,7 +12,14 @@ pub(super) fn check_quorum_preserved(facts: &SafetyCheckInput<'_>) -> SafetyChec
     }
     if !etcd.has_quorum() {
         let cause = format!("The quorum may depend on {member}: {}", etcd.reason);
-        return if state.follows == Some(false) { Ok(()) } else { Err(facts.inconclusive(&cause)) };
+        let hung = facts.observation()?.hung_voters();
+        let is_in_hung_majority =
+            hung.len() >= voters.div_ceil(2) && hung.iter().any(|name| name.as_str() == member);
+        return if state.follows == Some(false) || is_in_hung_majority {
+            Ok(())
+        } else {
+            Err(facts.inconclusive(&cause))
+        };
     }
     let mut following = 0;
     for voter in facts.voters()?.filter(|voter| *voter != member) {

@@ -10,6 +10,7 @@ mod expendable;
 mod facts;
 mod fencing;
 mod history;
+mod killed;
 mod membership;
 mod power;
 mod required;
@@ -57,6 +58,8 @@ macro_rules! checks {
 checks! {
     OthersFenced "others-fenced" fencing::check_others_fenced,
         "Before a restored member starts: every other member is stopped, masked and has no data, or is attested and its host never answered during the run. An attestation never excuses a member that answers.";
+    StillFenced "still-fenced" fencing::check_still_fenced,
+        "Before a rebuild repeats the start of a member of its new cluster: the fenced members that have not rejoined are still stopped, masked and without data, if their hosts answer.";
     QuorumStillLost "quorum-still-lost" fencing::check_quorum_still_lost,
         "Before a restored member starts: the old cluster has no quorum. For a restore from a backup, every voter is permanently lost.";
     StartIsFinal "start-is-final" fencing::check_start_is_irreversible,
@@ -80,7 +83,7 @@ checks! {
     NoCorruptVoter "no-corrupt-voter" corruption::check_no_corrupt_voter,
         "Before a `CORRUPT` alarm is disarmed, or a member is added during one: there are at least two voters, and all have the same data. A cluster that the run has rebuilt is exempt.";
     Restartable "restartable" services::check_restartable,
-        "Before a member that must return is taken down: its service can start again.";
+        "Before a member that must return is taken down: its service can start again, and its files have not been deleted.";
     NoEmptyBootstrap "no-empty-bootstrap" services::check_no_empty_bootstrap,
         "Before a rebuild stops the last responsive survivor: no member without data can start and form an empty cluster.";
     NodeStillDown "node-still-down" services::check_node_still_down,
@@ -98,7 +101,7 @@ checks! {
     MayPowerOn "may-power-on" power::check_may_power_on,
         "Before a host is switched on: its controller is not known to belong to another machine, its member has not been given up, its node has no out-of-service taint, and nobody has switched it off for maintenance.";
     QuorumPreserved "quorum-preserved" membership::check_quorum_preserved,
-        "Before a voter is stopped: the other voters are a quorum. A healthy cluster of one or two is exempt, because it cannot be restarted otherwise.";
+        "Before a voter is stopped: the other voters are a quorum. A healthy cluster of one or two is exempt, because it cannot be restarted otherwise. So is a hung member while too many hang for a quorum.";
     NotAVoter "not-a-voter" membership::check_not_a_voter,
         "Before a member's data is moved aside for good: the member is not a voter.";
     SingleCluster "single-cluster" membership::check_single_cluster,
@@ -142,6 +145,7 @@ impl Check {
             | Self::HashMajority
             | Self::JoinerEmpty => &["member"],
             Self::OthersFenced
+            | Self::StillFenced
             | Self::QuorumStillLost
             | Self::StartIsFinal
             | Self::ForceIsSafe

@@ -65,6 +65,10 @@ pub(crate) fn checks_before_action(
     {
         checks.retain(|check| CHECKS_ON_RETRY.contains(check));
     }
+    if step.repeats_start_in_new_cluster(run.steps.get(&located.path).is_some_and(|it| it.started))
+    {
+        checks.push(Check::StillFenced);
+    }
     (checks, subject)
 }
 
@@ -118,6 +122,13 @@ impl PendingAction<'_> {
         })
     }
 
+    /// Whether the step starts a member of a rebuilt cluster that this step or an earlier one has tried to start.
+    fn repeats_start_in_new_cluster(&self, is_retry: bool) -> bool {
+        self.role == Some(Role::Start)
+            && self.history.may_have_started_restored()
+            && (is_retry || self.history.started_id(self.member()).is_some())
+    }
+
     /// Whether the step starts the survivor after the run has moved its data aside, and has moved nothing in since.
     fn starts_emptied_survivor(&self) -> bool {
         let member = self.member();
@@ -129,6 +140,13 @@ impl PendingAction<'_> {
             && self.is_rebuilding()
             && self.history.survivor() == Some(member)
             && last.is_some_and(|attempt| attempt.role == Some(Role::MoveOut))
+    }
+
+    /// Whether the step starts a member that the run restores or adds, and has not started yet.
+    fn is_first_start_on_new_data(&self) -> bool {
+        let (history, member) = (self.history, self.member());
+        (self.run.plan.is_rebuild() || history.has_done(Role::AddLearner, member))
+            && history.started_id(member).is_none()
     }
 
     fn has_copied_data(&self) -> bool {
@@ -181,9 +199,7 @@ impl PendingAction<'_> {
             }
             Role::Promote => vec![Check::SingleCluster, Check::NoForceFlag],
             Role::Start => {
-                let is_new_member =
-                    self.run.plan.is_rebuild() || history.has_done(Role::AddLearner, member);
-                applicable_checks([(Check::OwnData, !is_new_member)])
+                applicable_checks([(Check::OwnData, !self.is_first_start_on_new_data())])
             }
             Role::Mask => self.takedown_checks(false),
             Role::Stop => self.takedown_checks(true),

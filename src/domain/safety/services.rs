@@ -39,6 +39,8 @@ fn restart_obstacle(service: ServiceReading<'_>) -> Option<String> {
         Some(format!(
             "it runs with --force-new-cluster ({flag_source}), so its next start would remove the other members"
         ))
+    } else if let Some(what) = service.string_field("deleted") {
+        Some(format!("its {what} has been deleted, so its process may hold the only copy"))
     } else if service.string_field("hangs_on") == Some("disk") {
         Some(
             "it is waiting for its disk, and a restart would wait too (see the host's kernel log)"

@@ -18,5 +18,6 @@ mod other_losses;
 mod prepared;
 mod report;
 pub(crate) mod server_backups;
+mod starts;
 mod survivors;
 mod unsettled_version;

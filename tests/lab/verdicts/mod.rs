@@ -3,6 +3,7 @@
 mod bootstrap;
 mod disk_space;
 pub(crate) mod doctor;
+mod hung_majority;
 pub(crate) mod leaderless;
 mod partition;
 pub(crate) mod probe_errors;

@@ -273,6 +273,9 @@ impl RunExecutor<'_> {
             loss,
         };
         self.record_run_event(run.id, started);
+        if action.traits.returns_member_to_service {
+            self.work.passed_safety_checks.remove(&at.path); // A retry checks the fences again.
+        }
         let (key, phase) = (
             CallKey { run: run.id, place: CallSite::Step(at.path.clone()) },
             CallPhase::Act(before.clone()),

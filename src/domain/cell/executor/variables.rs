@@ -28,6 +28,7 @@ use crate::{
         vocabulary::{ALERT_VARIABLE, BUILTIN_VARIABLES},
     },
     run::{path::Path, state::Run, todo::LocatedStep, values},
+    safety::ActionHistory,
 };
 
 /// How long a probe result counts as having just arrived: long enough to write a few journal records.
@@ -162,6 +163,10 @@ impl RunExecutor<'_> {
             && let Some(probe) = self.probe_since(run, not_before)?
         {
             add_etcd_variables(&mut values, &probe);
+            if let Some(etcd) = values.get_mut("etcd").filter(|_| source.contains("killed")) {
+                let history = ActionHistory::of(run, &self.draft.cell.setup.catalogue);
+                bindings::set_killed_members(etcd, history.killed_members(&probe));
+            }
         }
         // Discovered hosts are probed together with the nodes.
         let has_discovered_hosts = self.draft.cell.inventory().node_template.is_some();

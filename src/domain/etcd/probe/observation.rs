@@ -70,6 +70,21 @@ impl Observation {
             .unwrap_or_default()
     }
 
+    /// The voters that run on their own data and answer on no port, while their host sees them accept no connections.
+    pub(crate) fn hung_voters(&self) -> Vec<&MemberName> {
+        let is_hung = |name: &MemberName| {
+            let state = self.judgement.members.get(name)?;
+            let readings = self.evidence.members.get(name)?;
+            Some(
+                readings.process.value()?.as_ref()?.is_not_accepting_connections
+                    && !readings.has_answering_port()
+                    && state.alive == Some(true)
+                    && state.data_replaced_reason.is_none(),
+            )
+        };
+        self.judgement.voters.iter().filter(|name| is_hung(name) == Some(true)).collect()
+    }
+
     /// Discards untrusted readings, computes the verdict and estimates the loss.
     pub fn from_evidence(
         evidence: EtcdEvidence,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     derived,
-    record::{list, map, records},
+    record::{extend, list, map, records},
 };
 use crate::{
     base::id::{EtcdId, MemberName},
@@ -40,6 +40,12 @@ records! {
         /// The voters that answer and report no leader. Empty if any voter reports one. The verdict may be unknown,
         /// because the voters that do not answer could have a leader.
         leaderless: List(&Str) => probe.map(|it| list(it.leaderless_voters().into_iter().map(MemberName::as_str)));
+        /// The voters that run on their own data and answer on no port, while their host sees them accept no
+        /// connections.
+        hung: List(&Str) => probe.map(|it| list(it.hung_voters().into_iter().map(MemberName::as_str)));
+        /// In playbooks: the members that this run has restored or added, and that have since crashed with their data
+        /// in place. It omits a voter whose start could outvote a better one.
+        killed: List(&Str) => Value::list(Vec::new());
         /// The types of the active alarms.
         alarms: List(&Str) => judgement.alarms.as_ref().map(list);
         certificates: Record(CERTIFICATES) => probe
@@ -161,6 +167,11 @@ records! {
         /// Whether this run has stopped or masked the member, or moved its data.
         held: Bool => state.quiesced;
     }
+}
+
+/// Sets `etcd.killed`, which depends on the run.
+pub(crate) fn set_killed_members(etcd: &mut Value, killed: Vec<&MemberName>) {
+    extend(etcd, Value::map([("killed", list(killed.into_iter().map(MemberName::as_str)))]));
 }
 
 fn members_by_renewal(is_due_by_member: &BTreeMap<&MemberName, bool>, is_due: bool) -> Value {

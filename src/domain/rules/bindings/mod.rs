@@ -16,7 +16,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 pub use self::cluster::cluster_value;
 use self::record::{Field, fields};
 pub(crate) use self::{
-    etcd::{etcd_value, loss_value},
+    etcd::{etcd_value, loss_value, set_killed_members},
     hosts::{hosts_value, hosts_with_services},
     incident::{alert_value, ledger_value, run_value, signal_value},
     kubernetes::{api_value, nodes_value},

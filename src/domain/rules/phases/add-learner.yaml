@@ -57,6 +57,18 @@ steps:
         - etcd.member_remove: {id: "${has(self.output) ? self.output.id : etcd.members[params.member].id}"}
           when: 'etcd.members[params.member].learner'
 
+    # The next wait needs a quorum.
+    - name: killed_after_add
+      on_error: continue
+      foreach:
+        in: 'etcd.killed'
+        as: k
+        do:
+          - name: start_after_add
+            host.service.start: {member: "${k}", disabled: refuse}
+            timeout: 2m
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+
     # A learner keeps reporting a leader that is gone, so quorate must know that it is a learner before it starts.
     - name: listed
       wait:
@@ -90,6 +102,7 @@ steps:
     - name: start_learner
       host.service.start: {member: "${params.member}"}
       timeout: 2m
+      retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
       finally:
         - host.service.stop: {member: "${params.member}"}
           when: 'etcd.members[params.member].learner'
@@ -105,7 +118,26 @@ steps:
           [params.member, params.source].exists(m, etcd.members[m].closed && hosts[hosts.of_member(m)].reachable)
         has_caught_up: 'joiner.revision + params.max_lag >= source.revision'
       wait:
-        until: 'source_is_lost || etcd.verdict == "lost" || either_exited || has_caught_up'
+        until: 'size(etcd.killed) > 0 || source_is_lost || etcd.verdict == "lost" || either_exited || has_caught_up'
+        timeout: 20m
+        poll: 500ms
+        message: "${params.member} did not catch up. Check the log of ${params.member} and its connection to ${params.source}."
+    - name: killed_in_catch_up
+      on_error: continue
+      foreach:
+        in: 'etcd.killed'
+        as: k
+        do:
+          - name: start_in_catch_up
+            host.service.start: {member: "${k}", disabled: refuse}
+            timeout: 2m
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+    - name: caught_up_again
+      when: 'size(steps.killed_in_catch_up.output) > 0'
+      wait:
+        until: >-
+          size(etcd.killed) > 0 || source_is_lost || etcd.verdict == "lost" || either_exited
+          || (has_caught_up && etcd.has_quorum)
         timeout: 20m
         poll: 500ms
         message: "${params.member} did not catch up. Check the log of ${params.member} and its connection to ${params.source}."

@@ -30,7 +30,9 @@ steps:
         joiner_exited: 'joiner.closed && hosts[hosts.of_member(params.member)].reachable'
         joiner_votes: 'params.member in etcd.voters && joiner.alive'
       wait:
-        until: 'joiner_is_lost || (source_is_lost && etcd.verdict == "lost") || joiner_exited || joiner_votes'
+        until: >-
+          size(etcd.killed) > 0 || joiner_is_lost || (source_is_lost && etcd.verdict == "lost") || joiner_exited
+          || joiner_votes
         timeout: 60s
         poll: 250ms
         message: "${params.member} was promoted but is not a live voter. Check the log of ${params.member} and its connection to ${params.source}."
@@ -63,7 +65,7 @@ steps:
           removed or ran with --force-new-cluster. Start ${params.member} once they have a leader, or immediately if
           ${params.source} is the only other voter, then resume the run.
 
-    # Start the member once, on the WAL that it was promoted with, unless an operator wants it off. `beside` refuses a
+    # Start the member on the WAL that it was promoted with, unless an operator wants it off. `beside` refuses a
     # member that has since run with --force-new-cluster, which would make the source exit.
     - name: start_voter
       let:
@@ -78,6 +80,7 @@ steps:
         disabled: refuse
         beside: ["${etcd.members[params.source].id}"]
       timeout: 2m
+      retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
       on_error: continue
     - name: runs_again
       expect:
@@ -88,6 +91,16 @@ steps:
           it has the data that it was promoted with, was not removed or given --force-new-cluster, and is not off on
           purpose. Otherwise abandon this run and attest the member as lost:
           `quorate attest ${cluster.name} ${params.member} --gone --reason '…'`.
+    - name: killed_at_promotion
+      on_error: continue
+      foreach:
+        in: 'etcd.killed'
+        as: k
+        do:
+          - name: start_at_promotion
+            host.service.start: {member: "${k}", disabled: refuse}
+            timeout: 2m
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
     - name: settled
       wait:
         until: 'params.member in etcd.voters && etcd.members[params.member].alive'

@@ -4,14 +4,46 @@ before: [verify-cluster]
 steps:
     # One failing host must not keep the others out. A member that was not fenced keeps its data, which may hold lost
     # writes. Before fencing, the approval request shows the commands for every reachable member.
-    # A member whose host misses this one probe is left out, and has to rejoin later. If a voter exits meanwhile and
-    # its service manager does not restart it, the run parks.
+    # A member whose host misses this one probe is left out, and has to rejoin later. A member of the new cluster
+    # that is killed meanwhile is started again.
     - name: rejoin
       on_error: continue
       foreach:
         in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable && (!has(steps.fence.output) || m in steps.fence.output))'
         as: m
         do:
+          # etcd adds no member until the last one has been connected for 5 seconds. Wait here, where a kill is noticed.
+          # A host whose clock is ahead makes the wait pointless.
+          - name: connected
+            let:
+              uptime[j]: 'now - steps.rejoin.output[j].join.start_learner.started_at'
+              is_new[j]: >-
+                has(steps.rejoin.output[j].join.start_learner.started_at) && uptime[j] >= duration("0s")
+                && uptime[j] < duration("4s")
+            when: 'steps.rejoin.output.exists(j, is_new[j])'
+            on_error: continue
+            wait:
+              until: 'size(etcd.killed) > 0 || !steps.rejoin.output.exists(j, is_new[j])'
+              timeout: 30s
+              poll: 250ms
+              message: "The cluster could not be probed."
+          - name: killed_before_join
+            on_error: continue
+            foreach:
+              in: 'etcd.killed'
+              as: k
+              do:
+                - name: start_before_join
+                  host.service.start: {member: "${k}", disabled: refuse}
+                  timeout: 2m
+                  retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+          - name: quorum_again
+            when: 'size(steps.killed_before_join.output) > 0'
+            wait:
+              until: 'etcd.has_quorum'
+              timeout: 10m
+              poll: 500ms
+              message: "The new cluster has no quorum, although its killed members were started. Check their logs."
           - name: one_cluster
             require: single-cluster
           - name: stray
@@ -46,6 +78,36 @@ steps:
                 peers: "${chosen.peers[m]}"
                 max_lag: "${params.max_lag}"
                 unmounted: "${m in steps.joiners.output.unmounted}"
+
+    # A new voter can be unresponsive for 7 seconds.
+    - name: joiners_serve
+      let:
+        all_serve: 'etcd.members[chosen.member].serving && steps.rejoin.output.all(j, etcd.members[j].serving)'
+      when: 'size(steps.rejoin.output) > 0 && size(steps.rejoin.failed) == 0'
+      on_error: continue
+      wait:
+        until: 'size(etcd.killed) > 0 || all_serve'
+        timeout: 15s
+        poll: 250ms
+        message: "Not every voter serves clients yet."
+    - name: killed_after_joins
+      on_error: continue
+      foreach:
+        in: 'etcd.killed'
+        as: k
+        do:
+          - name: start_after_joins
+            host.service.start: {member: "${k}", disabled: refuse}
+            timeout: 2m
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+    - name: serve_again
+      when: 'size(steps.killed_after_joins.output) > 0'
+      on_error: continue
+      wait:
+        until: 'size(etcd.killed) > 0 || all_serve'
+        timeout: 10m
+        poll: 500ms
+        message: "A killed member was started, but does not serve clients. Check its log."
     - name: left_out
       foreach:
         in: 'chosen.others.filter(m, !(m in steps.rejoin.output) && !(m in steps.rejoin.failed))'

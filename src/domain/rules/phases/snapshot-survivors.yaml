@@ -68,6 +68,7 @@ steps:
           - name: quiet_start
             when: 'has(steps.quiet_stop.output)'
             host.service.start: {member: "${m}", ended_by: "${steps.quiet_stop.output.ended_by}"}
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
           # The copy runs in its own network namespace, and is deleted afterwards.
           - name: scratch
             when: 'has(steps.quiet_copy.output)'
@@ -151,6 +152,7 @@ steps:
             host.service.unmask: {member: "${m}", whose: ours}
           - name: denied_start
             host.service.start: {member: "${m}"}
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
           - name: denied_scratch
             etcd.scratch_start: {member: "${m}"}
             finally: [{etcd.scratch_stop: {member: "${m}"}}]

@@ -278,9 +278,12 @@ pub enum OnError {
 pub struct Retry {
     /// The total number of attempts, at least 1.
     pub attempts: u32,
-    /// The delay between attempts.
+    /// The delay after the first attempt.
     #[serde(with = "time::duration")]
     pub delay: Duration,
+    /// How much the delay grows with each further attempt. `None` keeps it constant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub factor: Option<u32>,
     /// The error kinds to retry. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on: Vec<ErrorKind>,
@@ -288,11 +291,20 @@ pub struct Retry {
 
 impl Default for Retry {
     fn default() -> Self {
-        Self { attempts: 1, delay: Duration::ZERO, on: Vec::new() }
+        Self { attempts: 1, delay: Duration::ZERO, factor: None, on: Vec::new() }
     }
 }
 
 impl Retry {
+    /// The longest delay between two attempts.
+    pub(crate) const DELAY_MAX: Duration = Duration::from_hours(1);
+
+    /// The delay after this number of failed attempts.
+    pub(crate) fn delay_after(&self, tries: u32) -> Duration {
+        let growth = self.factor.unwrap_or(1).saturating_pow(tries.saturating_sub(1));
+        self.delay.saturating_mul(growth).min(Self::DELAY_MAX)
+    }
+
     /// Whether this is the default retry policy. Serialisation may omit only that one, because a missing policy is read
     /// back as the default.
     fn is_default(&self) -> bool {

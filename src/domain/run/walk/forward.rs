@@ -131,7 +131,8 @@ impl<'r, 'c> PlanWalker<'r, 'c> {
                 ScopeWalkStatus::Busy
             }
             StepStatus::Failed { last: false, .. } => {
-                let not_before = state.at.after(located.step.retry.delay);
+                let delay = located.step.retry.delay_after(state.next_attempt_number() - 1);
+                let not_before = state.at.after(delay);
                 self.push_work(WorkItem::Retry(located, not_before))
             }
             StepStatus::Failed { failure, .. } => self.handle_step_failure(located, failure),

@@ -95,7 +95,8 @@ pub(crate) fn cleanup_progress<'r>(
                 return CleanupProgress::Next(WorkItem::ResolveEntry(key, located.clone(), entry));
             }
             StepStatus::Failed { last: false, .. } => {
-                let not_before = state.at.after(entry.retry.delay);
+                let delay = entry.retry.delay_after(state.next_attempt_number() - 1);
+                let not_before = state.at.after(delay);
                 return CleanupProgress::Next(WorkItem::RetryEntry(
                     key,
                     located.clone(),

@@ -184,7 +184,7 @@ async fn unattested_unreachable_member_blocks_replacement() {
     assert!(why.contains("quorate attest"), "{why}");
 }
 
-/// The new `m3` exits before it has caught up. The run must park promptly, because no other repair can run while it
+/// The new `m3` is stopped before it has caught up. The run must park promptly, because no other repair can run while it
 /// waits.
 /// Covers requirements A2, E6 (tests/README.md).
 #[tokio::test(start_paused = true)]
@@ -195,7 +195,7 @@ async fn exited_learner_parks_run_promptly() {
     bed.target.set_probe_delay(Duration::from_secs(2));
     bed.send_alert("etcdMembersDown", &[], true).await;
     bed.wait_until(900, "m3 is started", async |bed| bed.target.is_member_running("m3")).await;
-    bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+    bed.target.stop_member_cleanly("m3");
     let why = bed.wait_until_finished_or_parked(240).await.parked.unwrap().why;
     assert!(why.contains("exited before it caught up"), "{why}");
 }

@@ -36,6 +36,7 @@ pub(super) const REPLACE_CORRUPT_MEMBER: PlaybookCase = automatic("etcd-replace-
 pub(super) const REJOIN_MEMBER: PlaybookCase = automatic("etcd-rejoin-member");
 pub(super) const PROMOTE_MEMBER: PlaybookCase = automatic("etcd-promote-member");
 pub(super) const RESTART_MEMBER: PlaybookCase = automatic("etcd-restart-member");
+const RESTART_MAJORITY: PlaybookCase = automatic("etcd-restart-majority");
 pub(super) const FREE_SPACE: PlaybookCase = automatic("etcd-free-space");
 pub(super) const FORCE_NEW_CLUSTER: PlaybookCase = automatic("etcd-force-new-cluster");
 pub(super) const LEADERLESS: PlaybookCase = proposed("etcd-leaderless");
@@ -68,7 +69,7 @@ pub(super) const DEFRAGMENT: PlaybookCase = automatic("etcd-defragment");
 const COMPACT: PlaybookCase = automatic("etcd-compact");
 const MOVE_LEADER: PlaybookCase = automatic("etcd-move-leader");
 
-pub(super) const CASES: [PlaybookCase; 40] = [
+pub(super) const CASES: [PlaybookCase; 41] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -78,6 +79,7 @@ pub(super) const CASES: [PlaybookCase; 40] = [
     REJOIN_MEMBER,
     PROMOTE_MEMBER,
     RESTART_MEMBER,
+    RESTART_MAJORITY,
     FREE_SPACE,
     FORCE_NEW_CLUSTER,
     LEADERLESS,
@@ -187,6 +189,9 @@ impl PlaybookCase {
             "etcd-replace-corrupt-member" => (&[], "etcdCorruptAlarm"),
             "etcd-promote-member" => (&[("m3", SimulatedMemberState::Learner)], "etcdMembersDown"),
             "etcd-restart-member" => (&[("m3", SimulatedMemberState::Hung)], "etcdMembersDown"),
+            "etcd-restart-majority" => {
+                (&[("m2", SimulatedMemberState::Hung), ("m3", SimulatedMemberState::Hung)], "")
+            }
             "etcd-move-member" | "etcd-power-cycle" => (&[], "etcdMembersDown"),
             "etcd-power-on" => (&[], QUORUM_ALERT),
             "etcd-free-space" => (&[], "etcdDatabaseQuotaLowSpace"),

@@ -382,7 +382,7 @@ async fn failed_cleanup_survives_any_kill() {
         let world = || {
             let world = three_member_cluster().fail_from_nth_call(entry, nth, ErrorKind::Tool);
             step.into_iter()
-                .fold(world, |world, (step, nth)| world.fail_nth_call(step, nth, ErrorKind::Tool))
+                .fold(world, |world, (step, nth)| world.fail_nth_call(step, nth, ErrorKind::Other))
         };
         assert_survives_kills_from("finalizer_failed", case, world, &[entry]).await;
     }

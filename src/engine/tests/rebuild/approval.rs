@@ -478,7 +478,7 @@ async fn early_abandon_rolls_back() {
 async fn resume_retries_failed_irreversible_start() {
     for mode in [Mode::Auto, Mode::Propose] {
         let bed = EngineHarness::start(
-            three_member_cluster().fail_nth_call("host.service.start", 1, ErrorKind::Tool),
+            three_member_cluster().fail_from_nth_call("host.service.start", 1, ErrorKind::Tool),
             mode,
             9,
         )
@@ -491,6 +491,7 @@ async fn resume_retries_failed_irreversible_start() {
         }
         let run = bed.wait_until_finished_or_parked(900).await;
         assert!(run.parked.is_some() && run.point_of_no_return.is_some());
+        bed.target.clear_action_faults("host.service.start");
         let bed = bed.crash_with_downtime(1200).await;
         bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
         bed.wait_until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;

@@ -232,12 +232,14 @@ async fn resumed_join_rechecks_for_data() {
 /// Covers requirements E7, E21 (tests/README.md).
 #[tokio::test(start_paused = true)]
 async fn resume_needs_unreachable_fenced_host_attested() {
-    let target = three_member_cluster().fail_nth_call("host.service.start", 1, ErrorKind::Tool);
+    let target =
+        three_member_cluster().fail_from_nth_call("host.service.start", 1, ErrorKind::Tool);
     let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(900).await;
     let parked = format!("{:?}", run.parked);
     assert!(parked.contains("Do not build another until m1"), "{parked}");
+    bed.target.clear_action_faults("host.service.start");
     bed.target.set_member_state("m3", SimulatedMemberState::Unreachable);
     bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
     bed.advance_secs(30).await;

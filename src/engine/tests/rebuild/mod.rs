@@ -9,6 +9,7 @@ mod in_doubt;
 mod other_servers;
 mod retention;
 mod rollback;
+mod starts;
 pub(crate) mod total_loss;
 pub(crate) mod uncertain_members;
 mod unreachable_hosts;

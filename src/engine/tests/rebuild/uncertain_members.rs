@@ -106,7 +106,7 @@ async fn sole_voter_exit_ends_learner_wait() {
     bed.lose_majority().await;
     bed.wait_until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m2")).await;
     bed.target.set_member_state("m2", SimulatedMemberState::Hung);
-    bed.target.set_member_state("m1", SimulatedMemberState::Stopped);
+    bed.target.stop_member_cleanly("m1");
     let steps = format!("{:?}", bed.wait_until_finished_or_parked(300).await.steps);
     assert!(steps.contains("Start the stopped member again"), "{steps}");
 }
@@ -129,7 +129,7 @@ async fn quorum_loss_ends_learner_wait() {
     bed.lose_majority().await;
     bed.wait_until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m3")).await;
     bed.target.set_member_state("m3", SimulatedMemberState::Hung);
-    bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
+    bed.target.stop_member_cleanly("m2");
     let steps = format!("{:?}", bed.wait_until_finished_or_parked(300).await.steps);
     assert!(steps.contains("Quorum was lost while m3 was joining"), "{steps}");
 }

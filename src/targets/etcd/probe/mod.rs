@@ -54,8 +54,8 @@ use quorate_domain::{
     },
     etcd::probe::{
         evidence::{
-            DataState, EtcdEvidence, EvidenceByMember, HostEvidence, MemberEvidence, MemberStatus,
-            MetricsView, PeerPortReading, Process,
+            DataDirReading, DataState, EtcdEvidence, EvidenceByMember, HostEvidence,
+            MemberEvidence, MemberStatus, MetricsView, PeerPortReading, Process,
         },
         reading::{Reading, ReadingValue, UnknownReadingCause},
     },
@@ -381,15 +381,11 @@ async fn probe_member(
             (client, peer, metrics, process, data)
         };
     let has_exited = process.value().is_some_and(Option::is_none);
-    if depth == Depth::Full
-        && has_exited
+    if has_exited
         && let ReadingValue::Known(found) = &mut data.answer
         && found.state == DataState::Present
     {
-        let holds = host.query_agent(ReadRevisions(member.name.clone()));
-        let exit = host.query_agent(ReadLastExit(member.name.clone()));
-        let (holds, exit) = Box::pin(join(holds, exit)).await;
-        (found.revision_bounds, found.exit) = (holds.ok().flatten(), exit.ok().flatten());
+        Box::pin(host.read_after_exit(found, depth)).await;
     }
     let denies = has_exited || data.value().is_some_and(|data| data.state != DataState::Present);
     // The client port answered, but the host reports no process or no data. The member may have exited between those
@@ -454,6 +450,17 @@ impl MemberProbeContext<'_> {
         answer.map_err(host_failure_to_unknown)
     }
 
+    /// Adds how the member's last process ended and, in a full probe, which revisions its files hold.
+    async fn read_after_exit(self, data: &mut DataDirReading, depth: Depth) {
+        let name = &self.member.name;
+        let holds = async {
+            let request = (depth == Depth::Full).then(|| ReadRevisions(name.clone()))?;
+            self.query_agent(request).await.ok()?
+        };
+        let (holds, exit) = join(holds, self.query_agent(ReadLastExit(name.clone()))).await;
+        (data.revision_bounds, data.exit) = (holds, exit.ok().flatten());
+    }
+
     /// Verifies the process reading of an unresponsive member: whether the process is really the member's and accepts
     /// connections, or whether there is really none.
     ///
@@ -510,7 +517,7 @@ type NonClientReadings = (
     Reading<PeerPortReading>,
     Reading<MetricsView>,
     Reading<Option<Process>>,
-    Reading<quorate_domain::etcd::probe::evidence::DataDirReading>,
+    Reading<DataDirReading>,
 );
 
 /// Awaits the client port together with the other readings.

@@ -34,7 +34,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::probe::reading::UnknownReadingCause,
+    etcd::probe::{evidence::DataState, reading::UnknownReadingCause},
     inventory::{Member, Tls, platform::PlatformCapability},
     rules::{
         action::{ActionSpec, CallSuccess, Failure, Role},
@@ -61,7 +61,7 @@ pub(super) fn action() -> Action {
          that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
          holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
          absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
-         (what etcd logged then), `forces` \
+         (what etcd logged then), `deleted` (the `WAL` or `database` of a running member is missing), `forces` \
          (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
@@ -94,6 +94,7 @@ pub(super) fn action() -> Action {
         ("repointed", Type::Str),
         ("failed", Type::Str),
         ("exit_error", Type::Str),
+        ("deleted", Type::Word(&["WAL", "database"])),
         ("stopped", Type::Bool),
     ]))
     .with_role(Role::ReadService);
@@ -128,8 +129,19 @@ fn data_dir_outputs(paths: &MemberRunPaths) -> Result<Vec<(&'static str, Value)>
     ];
     fields.extend(wal_owner_output(&paths.wal()));
     fields.extend(origin_cluster_outputs(paths)?);
+    fields.extend(deleted_files_output(paths)?);
     fields.extend(mounts::unwritable_reason(paths).map(|why| ("unwritable", Value::str(why))));
     Ok(fields)
+}
+
+/// Names the part of the member's data that is missing, if any. Blocks on file I/O.
+fn deleted_files_output(paths: &MemberRunPaths) -> Result<Option<(&'static str, Value)>, Failure> {
+    let missing = if files::data_state(paths)? == DataState::Present {
+        (!files::exists(&paths.data_dir.join(database::DATABASE_PATH))?).then_some("database")
+    } else {
+        Some("WAL")
+    };
+    Ok(missing.map(|part| ("deleted", Value::str(part))))
 }
 
 /// The cluster that wrote the keys in the member's database, and that cluster's members. Blocks on file I/O.
@@ -168,7 +180,8 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         ConfirmedServiceState::Down | ConfirmedServiceState::Changes => None,
     };
     let forces = find_force_source(member, &found, hangs).await?;
-    let data = read_data_outputs(paths, hangs).await?;
+    let mut data = read_data_outputs(paths, hangs).await?;
+    data.retain(|(name, _)| *name != "deleted" || matches!(found, ConfirmedServiceState::Runs(_)));
     let is_readable = matches!(hangs, None | Some(HangCause::Signal));
     let repointed = if is_readable { data_dir_mismatch(member).await? } else { None };
     let unstartable = start_obstacle(member).await.or_else(|| repointed.clone());
@@ -228,7 +241,8 @@ async fn read_data_outputs(
             let log = paths.wal();
             let whose = move |_: &_| {
                 let origin = if hang == HangCause::Signal {
-                    origin_cluster_outputs(&paths)?
+                    let origin = origin_cluster_outputs(&paths).unwrap_or_default();
+                    origin.into_iter().chain(deleted_files_output(&paths)?).collect()
                 } else {
                     Vec::new()
                 };

@@ -31,7 +31,11 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("etcd-compact", &["disarm"]),
     ("etcd-defragment", &["disarm"]),
     // These run only if a member exits in the middle of a join.
-    ("etcd-join-member", &["start_voter"]),
+    (
+        "etcd-join-member",
+        &["start_voter", "start_after_add", "start_in_catch_up", "start_at_promotion"],
+    ),
+    ("etcd-rebuild-hosts", &["start_before_join", "start_after_joins"]),
     ("etcd-join-pod", &["make_way"]),
     // These run only after the inventory is edited to move a member to another host.
     ("etcd-move-member", &["claim", "save", "hold", "remove", "remove_one", "stop", "old_data"]),
@@ -39,6 +43,8 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("etcd-rebuild-hosts", &["prepare", "late_copy", "empty_stop", "cluster_reset"]),
     // These run only if the member is still listed as a voter, or its data differs after the join.
     ("etcd-rejoin-member", &["remove", "differs"]),
+    // This runs only if a member hangs without being suspended.
+    ("etcd-restart-majority", &["stop"]),
     // These run only if an earlier run left the member masked.
     ("etcd-restart-member", &["unblock"]),
     ("etcd-start-members", &["unblock"]),

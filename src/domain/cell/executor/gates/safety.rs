@@ -8,8 +8,8 @@ use crate::{
 };
 
 impl StepGates<'_, '_> {
-    /// Evaluates the checks that the call requires. They are repeated after an interruption, but not for each retry.
-    /// Returns the WAL position to journal with the step, if a later check needs it.
+    /// Evaluates the checks that the call requires. They are repeated after an interruption, but for each retry only
+    /// if it starts a member. Returns the WAL position to journal with the step, if a later check needs it.
     pub(super) fn check_safety(&mut self, call: &Call) -> Result<Option<Value>, GateBlocked> {
         let Self { run, at, .. } = *self;
         if let Some(position) = self.executor.work.passed_safety_checks.get(&at.path) {

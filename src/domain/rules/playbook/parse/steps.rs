@@ -39,7 +39,9 @@ pub(super) const CONTROL_KEYS: &[&str] =
 /// The allowed range of `retry.attempts`. At the shortest useful delay of 500 ms, 1,000 attempts take 8 minutes.
 const RETRY_ATTEMPTS_RANGE: Bounds<u32> = 1..=1000;
 /// The allowed range of `retry.delay`.
-const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+const RETRY_DELAY_RANGE: Bounds<Duration> = Duration::ZERO..=Retry::DELAY_MAX;
+/// The allowed range of `retry.factor`.
+const RETRY_FACTOR_RANGE: Bounds<u32> = 1..=10;
 /// The default time for which `expect` re-evaluates an unknown result.
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -104,6 +106,8 @@ keys! {
         attempts: Option<u32> = required(RETRY_ATTEMPTS_RANGE);
         /// The delay between attempts.
         delay: Duration = or(RETRY_DELAY_RANGE, "0s");
+        /// Multiplies the delay after each retry, up to an hour. By default, the delay is constant.
+        factor: Option<u32> = optional(RETRY_FACTOR_RANGE);
         /// The kinds of error to retry. By default, all of them.
         on: Option<Vec<&'static str>> = optional(List(ErrorKind::VARIANTS));
     }
@@ -625,6 +629,7 @@ pub(super) fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
     Retry {
         attempts: keys.attempts.unwrap_or(Retry::default().attempts),
         delay: keys.delay,
+        factor: keys.factor,
         on: keys.on.into_iter().flatten().filter_map(ErrorKind::parse).collect(),
     }
 }

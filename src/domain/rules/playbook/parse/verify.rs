@@ -88,7 +88,7 @@ fn read_before_substitution(
         catalogue.values().find_map(|spec| Some((spec, spec.promql_argument?)))?;
     let query = read_query(query, &scope.schema(), sink);
     let retry = retry.map_or_else(
-        || Retry { attempts: QUERY_ATTEMPTS, delay: QUERY_DELAY, on: Vec::new() },
+        || Retry { attempts: QUERY_ATTEMPTS, delay: QUERY_DELAY, ..Retry::default() },
         |(_, retry)| parse_retry(retry, sink),
     );
     let name = verify_step_name(steps);
