@@ -96,7 +96,7 @@ spec:
         member: "${replaceable[0]}"
         also: "${lost.filter(m, m != replaceable[0])}"
 
-    # The member's start failed with an error about its WAL or database. Its data is kept.
+    # The member does not start, and an isolated copy of its data does not open either. Its data is kept.
     - playbook: etcd-replace-member
       mode: propose
       optional: true

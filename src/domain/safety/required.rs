@@ -168,7 +168,7 @@ impl PendingAction<'_> {
         let (history, member) = (self.history, self.member());
         let Some(role) = self.role else { return Vec::new() };
         match role {
-            Role::Snapshot | Role::CopyData => {
+            Role::Snapshot | Role::CopyData | Role::CheckData => {
                 applicable_checks([(Check::EnoughSpace, !self.has_copied_data())])
             }
             Role::Restore => {

@@ -78,6 +78,15 @@ pub(super) fn copy_data(world: &mut SimClusterModel, call: &Call) -> Result<Call
     Ok(CallSuccess::new(fields, before != Some(data)))
 }
 
+pub(super) fn check_data(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
+    let id = call_machine_mut(world, call)?.data.as_ref().map(|data| data.id);
+    let id = id.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no data to copy"))?;
+    let error = world.storage.damaged.contains(&id).then(|| Value::str("walpb: crc mismatch"));
+    let fields =
+        [("opens", Value::Bool(error.is_none())), ("version", Value::str(world.tools.as_str()))];
+    Ok(CallSuccess::new(fields.into_iter().chain(error.map(|it| ("error", it))), false))
+}
+
 /// The key in `SimMachine::places` under which data is moved aside. A member may fail to join several times in one run,
 /// so keys that end in `/failed` get a numeric suffix if they are taken.
 fn unused_quarantine_key(machine: &SimMachine, call: &Call) -> String {

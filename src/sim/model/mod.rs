@@ -65,6 +65,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     }),
     rerunnable_action("escalate", |_, call| Err(Failure::escalation(call))),
     rerunnable_action("etcd.assess", |_, _| Ok(CallSuccess::new([], false))),
+    rerunnable_action("etcd.check_data", host::check_data),
     rerunnable_action("etcd.choose_survivor", |world, call| etcd::choose_survivor(world, call)),
     rerunnable_action("etcd.claim", etcd::acquire_claim),
     rerunnable_action("etcd.compact", upkeep::compact),

@@ -2,6 +2,7 @@
 
 mod automatic_actions;
 mod corruption;
+mod damaged;
 mod degraded;
 mod disks;
 mod joins;

@@ -1,4 +1,6 @@
-//! Recognises the errors with which etcd exits when its WAL or database is damaged.
+//! Reads the errors with which etcd exits.
+//!
+//! Damage is established by opening a copy of the data. The list of messages here is only for when that is impossible.
 
 /// The most characters quoted of a log line.
 const QUOTED_CHARS_MAX: usize = 300;
@@ -21,15 +23,31 @@ const DAMAGE_PHRASES: [&str; 13] = [
     "fatal error: fault",
 ];
 
-/// Lowercase parts of errors that a new member on the same disk would meet too.
-const HOST_PHRASES: [&str; 4] =
-    ["permission denied", "no space left", "read-only file system", "input/output error"];
+/// Lowercase parts of errors that a new member on the same host would meet too.
+const HOST_PHRASES: [&str; 8] = [
+    "permission denied",
+    "no space left",
+    "disk quota exceeded",
+    "read-only file system",
+    "input/output error",
+    "out of memory",
+    "cannot allocate memory",
+    "too many open files",
+];
 
 /// Whether an error of etcd says that its WAL or database is damaged.
 pub(crate) fn shows_damage(error: &str) -> bool {
+    contains_any(error, &DAMAGE_PHRASES) && !blames_host(error)
+}
+
+/// Whether an error of etcd is about its host, and so says nothing about its data.
+pub(crate) fn blames_host(error: &str) -> bool {
+    contains_any(error, &HOST_PHRASES)
+}
+
+fn contains_any(error: &str, phrases: &[&str]) -> bool {
     let error = error.to_lowercase();
-    let has = |phrase: &&str| error.contains(phrase);
-    DAMAGE_PHRASES.iter().any(has) && !HOST_PHRASES.iter().any(has)
+    phrases.iter().any(|phrase| error.contains(phrase))
 }
 
 /// The error with which etcd exited, from the lines of its last start.

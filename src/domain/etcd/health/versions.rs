@@ -224,6 +224,11 @@ pub fn check_force_new_cluster((major, minor, patch): (u32, u32, u32)) -> Result
     })
 }
 
+/// Whether two versions are valid, and differ at most in their patch release.
+pub(crate) fn is_same_minor(one: &str, other: &str) -> bool {
+    minor_of(one).is_some_and(|minor| minor_of(other) == Some(minor))
+}
+
 /// The major and minor number of a version: `(3, 5)` for `3.5.16`.
 fn minor_of(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version.trim_start_matches('v').split('.');

@@ -22,6 +22,8 @@ pub enum Role {
     TakeBackup,
     /// Copies a member's data directory.
     CopyData,
+    /// Tries to open a copy of a member's data.
+    CheckData,
     /// Moves a member's data aside.
     MoveOut,
     /// Puts data in a member's data directory.

@@ -90,6 +90,17 @@ steps:
               disabled: refuse
               beside: "${etcd.voters.filter(v, v != m && has(etcd.members[v].id)).map(v, etcd.members[v].id)}"
             timeout: 90s
+    # If a copy of the data does not open either, a response may propose to replace the member.
+    - name: failed_data
+      on_error: continue
+      foreach:
+        in: 'steps.start.failed.filter(m, steps.start.kind[m] == "tool")'
+        as: m
+        do:
+          - name: open_failed
+            etcd.check_data: {member: "${m}"}
+            timeout: 5m
+            retry: {attempts: 3, delay: 1s, on: [conflict]}      # a supervisor's restart changed the files
     - name: any_down
       expect:
         that: 'size(steps.start.output) + size(steps.start.failed) > 0'
@@ -161,6 +172,11 @@ steps:
         do:
           - name: exited_unit
             host.service.look: {member: "${m}"}
+          - name: open_exited
+            on_error: continue
+            etcd.check_data: {member: "${m}"}
+            timeout: 5m
+            retry: {attempts: 3, delay: 1s, on: [conflict]}
     - name: stayed_up
       let:
         exits: 'steps.exited.output'

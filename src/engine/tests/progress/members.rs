@@ -145,6 +145,18 @@ async fn damaged_member_is_replaced_after_approval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damage_is_found_by_the_copy_or_else_by_the_message() {
+    for broken in ["host.service.start", "etcd.check_data"] {
+        let bed = start(three_member_cluster(), Mode::Auto).await;
+        break_action(&bed, broken, ErrorKind::Tool);
+        bed.target.set_wal_damaged("m3", true);
+        kill(&bed, &["m3"]);
+        wait_for_request(&bed, "etcd-replace-member").await;
+        assert_eq!(runs_of(&bed, START).len(), 1, "{broken}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn damaged_majority_is_not_given_up() {
     let bed = start(three_member_cluster(), Mode::Auto).await;
     for member in ["m2", "m3"] {

@@ -28,6 +28,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "alertmanager.silence(alerts, minutes?) own files; Rerun",
     "escalate(text) nothing; Rerun",
     "etcd.assess() nothing; Rerun",
+    "etcd.check_data(member) own files; Rerun",
     "etcd.choose_survivor(among, unread?) nothing; Rerun chooses",
     "etcd.claim(given_up?) own files; Rerun",
     "etcd.compact(keep?) store; Rerun",

@@ -33,7 +33,7 @@ use crate::{
                 SurvivorComparison,
             },
             etcdutl::{self, EtcdutlRestoreParams},
-            scratch::{self, ScratchCopy},
+            scratch::ScratchCopy,
         },
     },
     host::{
@@ -289,7 +289,7 @@ async fn hash_of_snapshot(
 ) -> Result<i64, Failure> {
     restore::ensure_own_snapshot(paths, snapshot).await?;
     let dir = paths.backup_dir().join("hash");
-    let copy = scratch::copy_for_hashing(&dir, member.name.as_str());
+    let copy = ScratchCopy::in_dir(&dir, member.name.as_str());
     copy.stop_process().await?;
     let lock = copy.lock().await?;
     deadline::set_effect_lock(

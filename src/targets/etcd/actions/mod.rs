@@ -16,7 +16,7 @@ mod write;
 
 pub(crate) use self::choose::HashSnapshot;
 pub(crate) use self::copies::backup::PRUNE_BACKUPS;
-use self::copies::{backup, bucket, rehearse, save, scratch, snapshot};
+use self::copies::{backup, bucket, check, rehearse, save, scratch, snapshot};
 use self::inspection::{assess, compare, corruption, diagnose, divergence, key_usage, space};
 use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
@@ -36,6 +36,7 @@ pub(crate) fn all() -> Vec<Action> {
         corruption::action(),
         diagnose::action(),
         snapshot::action(),
+        check::action(),
         scratch::scratch_start_action(),
         scratch::scratch_stop_action(),
         backup::prune_backups_action(),

@@ -97,6 +97,19 @@ impl ScratchCopy {
         }
     }
 
+    /// A single-member cluster whose data is in `dir`. Its log and its lock are beside that directory.
+    pub(crate) fn in_dir(dir: &Path, name: &str) -> Self {
+        Self {
+            name: name.into(),
+            data: dir.join("data"),
+            wal: None,
+            log: dir.with_extension("log"),
+            lock: dir.with_extension("lock"),
+            force: false,
+            company: None,
+        }
+    }
+
     fn client_socket(&self) -> String {
         self.company.as_ref().map_or(SOCKETS[0].to_owned(), |_| format!("{}.sock", self.name))
     }
@@ -500,19 +513,6 @@ pub(crate) fn parse_wal_state(log: &str) -> WalBeforeForcedStart {
         }
     }
     found
-}
-
-/// Describes a copy that is used only to hash a snapshot.
-pub(crate) fn copy_for_hashing(dir: &Path, name: &str) -> ScratchCopy {
-    ScratchCopy {
-        name: name.into(),
-        data: dir.join("data"),
-        wal: None,
-        log: dir.with_extension("log"),
-        lock: dir.with_extension("lock"),
-        force: false,
-        company: None,
-    }
 }
 
 #[cfg(test)]

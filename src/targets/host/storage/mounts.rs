@@ -58,7 +58,7 @@ pub(crate) async fn rename_obstacles(
 pub(in crate::host) const NEW_WAL_MB: u64 = 128;
 
 /// Why etcd could not create new data in a member's directories: their file system is read-only or too full.
-pub(in crate::host) fn unwritable_reason(places: &MemberRunPaths) -> Option<String> {
+pub(crate) fn unwritable_reason(places: &MemberRunPaths) -> Option<String> {
     [&places.data_dir].into_iter().chain(&places.wal_dir).find_map(|dir| {
         let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
         let (dir, free) = (dir.display(), found.f_bavail.saturating_mul(found.f_frsize));

@@ -3,13 +3,21 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    base::id::MemberName, cell::Cell, etcd::health::damage::shows_damage,
-    journal::health::ClusterComponent, rules::response::RepairComponent, safety::ActionHistory,
+    base::id::MemberName,
+    cell::Cell,
+    etcd::health::{
+        damage::{blames_host, shows_damage},
+        disk::DiskShortage,
+        versions::is_same_minor,
+    },
+    journal::health::ClusterComponent,
+    rules::{action::Role, response::RepairComponent},
+    safety::ActionHistory,
 };
 
 impl Cell {
-    /// The voters that are down, and whose last start during the present fault ended with an error about their WAL or
-    /// database. Each comes with that error.
+    /// The voters that are down, and whose last start during the present fault failed because of their data. Each
+    /// comes with etcd's error.
     pub fn damaged_members(&self) -> BTreeMap<MemberName, String> {
         let members =
             self.last_observation().into_iter().flat_map(|probe| &probe.judgement.members);
@@ -18,6 +26,10 @@ impl Cell {
     }
 
     fn damage_of(&self, member: &MemberName) -> Option<String> {
+        let readings = self.last_observation()?.evidence.members.get(member)?;
+        if DiskShortage::of(readings) == Some(DiskShortage::Full) {
+            return None;
+        }
         let incidents = self.state.open_incidents().filter(|incident| {
             let response = self.response(incident.subject.response.as_str());
             response.is_some_and(|response| response.about == RepairComponent::Etcd)
@@ -29,10 +41,22 @@ impl Cell {
         let recent = recent.take_while(|run| since.is_some_and(|since| run.started_at >= since));
         runs.extend(recent.map(|run| run.id));
         runs.sort_unstable();
-        let error = runs.iter().rev().find_map(|id| {
-            let run = self.state.runs.get(id)?;
-            ActionHistory::of(run, &self.setup.catalogue).start_error(member.as_str())
+        let (history, start_error) = runs.iter().rev().find_map(|id| {
+            let run = self.state.runs.get(id).filter(|run| run.finished.is_some())?;
+            let history = ActionHistory::of(run, &self.setup.catalogue);
+            let error = history.start_error(member.as_str())?;
+            Some((history, error))
         })?;
-        shows_damage(error).then(|| error.to_owned())
+        // Another minor version may refuse data that is intact.
+        let written_by = self.probes.last_known.as_ref().and_then(|it| it.versions.get(member));
+        let check = history.output(Role::CheckData, member.as_str()).filter(|check| {
+            let versions = check["version"].as_str().zip(written_by);
+            versions.is_some_and(|(tool, data)| is_same_minor(tool, data))
+        });
+        let error = match check {
+            Some(check) => check["error"].as_str().filter(|error| !blames_host(error)),
+            None => Some(start_error).filter(|error| shows_damage(error)),
+        };
+        error.map(str::to_owned)
     }
 }

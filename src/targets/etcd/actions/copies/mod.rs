@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 pub(super) mod bucket;
+pub(super) mod check;
 pub(super) mod rehearse;
 pub(super) mod save;
 pub(super) mod scratch;

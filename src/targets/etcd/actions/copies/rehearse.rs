@@ -6,7 +6,7 @@
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -54,11 +54,11 @@ pub(crate) fn remove_run_files(paths: &MemberRunPaths) -> Result<(), Failure> {
 }
 
 /// The folder in which copies are started.
-struct RehearsalDir(PathBuf);
+pub(super) struct RehearsalDir(PathBuf);
 
 impl RehearsalDir {
     /// Creates the member's rehearsal folder, empty and private.
-    async fn create(on: ActionContext<'_>) -> Result<Self, Failure> {
+    pub(super) async fn create(on: ActionContext<'_>) -> Result<Self, Failure> {
         let all = on.cluster.etcd.backups.dir.join(".rehearsal").join(on.cluster.name.as_str());
         let stage = Self(all.join(on.member()?.name.as_str()));
         stage.clear().await?;
@@ -72,7 +72,11 @@ impl RehearsalDir {
         Ok(stage)
     }
 
-    async fn clear(&self) -> Result<(), Failure> {
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(super) async fn clear(&self) -> Result<(), Failure> {
         let dir = self.0.clone();
         let both = [dir.with_added_extension("gone"), dir];
         run_blocking(move |_| {
