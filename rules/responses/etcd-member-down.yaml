@@ -52,7 +52,7 @@ spec:
     # from quorate is left alone.
     - playbook: etcd-restart-member
       let:
-        stuck: 'away.filter(m, m in etcd.unresponsive)'
+        stuck: 'away.filter(m, m in etcd.unresponsive && etcd.members[m].host != "")'
       when: 'size(stuck) > 0'
       with:
         member: "${stuck[0]}"

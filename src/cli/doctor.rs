@@ -181,6 +181,7 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
         return Vec::new();
     }
     let evidence = target.assess(Depth::Full, &|| clock.now()).await;
+    let entry = cluster.with_discovered_members(&evidence.discovered.clone().unwrap_or_default());
     let attested = &BTreeMap::new();
     let known = VerdictContext {
         last_known: None,
@@ -191,7 +192,7 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
     };
     let probe =
         Observation::from_evidence(evidence, &QuiescedMembers::default(), known, clock.now());
-    let membership = warnings(&cluster.etcd, &probe, None, clock.now()).into_iter();
+    let membership = warnings(&entry.etcd, &probe, None, clock.now()).into_iter();
     let membership =
         membership.filter(|it| matches!(it.kind, WarningKind::Members | WarningKind::Split));
     let sources = probe.retained_readings.source_trust.iter().flat_map(|(member, sources)| {

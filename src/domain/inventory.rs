@@ -2,6 +2,7 @@
 //!
 //! `${member}` has already been substituted in each member's paths and command arguments.
 
+pub mod address;
 pub mod discovery;
 pub mod platform;
 mod policy;
@@ -208,9 +209,12 @@ pub enum Credentials {
 /// A cluster's etcd settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Etcd {
-    /// The members, in inventory order. With `etcd.endpoints`, the configuration has none, and cells and actions see
-    /// those that were discovered.
+    /// The listed members, in inventory order. Cells and actions also see those that were discovered: first those with
+    /// a host, then the others.
     pub members: Vec<Member>,
+    /// The directories and service of a discovered member, if the section has defaults for them. Agents do not need it.
+    #[serde(skip)]
+    pub member_template: Option<Box<discovery::MemberTemplate>>,
     /// How to find the members, if the entry has `etcd.endpoints`. Agents do not need it.
     #[serde(skip)]
     pub discovery: Option<Box<discovery::Discovery>>,
@@ -234,6 +238,7 @@ impl Etcd {
     pub fn unconfigured() -> Self {
         Self {
             members: Vec::new(),
+            member_template: None,
             discovery: None,
             tls: None,
             auth: None,
@@ -242,6 +247,11 @@ impl Etcd {
             backups: Backups::defaults_for_dir("/var/lib/quorate"),
             allow: Vec::new(),
         }
+    }
+
+    /// The members that have a host or a pod. quorate reaches the others only through etcd's API.
+    pub fn hosted_members(&self) -> &[Member] {
+        &self.members[..self.members.partition_point(Member::has_host)]
     }
 
     /// The `StatefulSet` that runs the members, if there is one.
@@ -278,9 +288,22 @@ pub struct Member {
     pub wal_dir: Option<PathBuf>,
     /// How the member's process is started and stopped.
     pub service: Service,
+    /// Whether the member is listed or was discovered. Agents do not need it.
+    #[serde(skip)]
+    pub origin: discovery::Origin,
 }
 
 impl Member {
+    /// Whether the member has a host or a pod.
+    pub fn has_host(&self) -> bool {
+        !self.host.as_str().is_empty()
+    }
+
+    /// Whether `etcd.members` lists the member.
+    pub fn is_listed(&self) -> bool {
+        self.origin == discovery::Origin::Listed
+    }
+
     /// The data directory, and the WAL directory if one is configured.
     pub fn dirs(&self) -> impl Iterator<Item = &Path> {
         std::iter::once(self.data_dir.as_path()).chain(self.wal_dir.as_deref())

@@ -51,6 +51,7 @@ pub(super) fn limit_to_endpoints(
                 cluster_id: set.cluster_id,
                 client: listed.client_urls.first()?.clone(),
                 peer: listed.peer_urls.first()?.clone(),
+                host: None,
             })
         });
         known.with_listed(settings, members.collect())

@@ -15,7 +15,7 @@ use super::{
     etcd::{
         self, claims,
         client::auth::EtcdTokenCache,
-        discovery::Survey,
+        discovery::{self, Survey},
         probe::{connections::KeptConnections, unresponsive::UnresponsiveTracker},
     },
     host::{node::look::probe_host, remote, storage::cleanup::RemoveRetainedFiles},
@@ -47,10 +47,7 @@ use quorate_domain::{
         probe::{checkpoint::HistoryHashes, evidence::EtcdEvidence},
     },
     host::{evidence::HostReadings, power::PowerReading},
-    inventory::{
-        Cluster,
-        discovery::{DiscoveredMembers, Discovery},
-    },
+    inventory::{Cluster, Member, discovery::DiscoveredMembers},
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
@@ -68,7 +65,7 @@ use quorate_domain::{
 pub struct InventoryTarget {
     /// The entry as it is configured. Use `entry` for anything that needs the members.
     cluster: Arc<Cluster>,
-    /// The journaled members, if the entry has only `etcd.endpoints`.
+    /// The discovered members, as journaled.
     discovered: Mutex<Arc<DiscoveredMembers>>,
     /// The journaled members' IDs, or else those with which the members last answered. Empty without a Prometheus.
     member_ids: KnownMemberIds,
@@ -119,16 +116,21 @@ impl InventoryTarget {
 
     /// The inventory entry, including any discovered members.
     fn entry(&self) -> Arc<Cluster> {
-        if self.cluster.etcd.discovery.is_none() {
-            return self.cluster.clone();
-        }
-        Arc::new(self.cluster.with_discovered_members(&self.known_members()))
+        self.entry_with(&self.known_members())
     }
 
+    fn entry_with(&self, known: &DiscoveredMembers) -> Arc<Cluster> {
+        if known.members.is_empty() {
+            return self.cluster.clone();
+        }
+        Arc::new(self.cluster.with_discovered_members(known))
+    }
+
+    /// Remembers the IDs with which the listed members answer. A discovered member's URL may be a load balancer.
     fn remember_member_ids(&self, evidence: &EtcdEvidence) {
-        if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_none() {
-            let answers = evidence.members.iter().filter_map(|(name, readings)| {
-                Some((name.clone(), readings.client.value()?.member_id))
+        if self.cluster.prometheus.is_some() {
+            let answers = self.cluster.etcd.members.iter().filter_map(|Member { name, .. }| {
+                Some((name.clone(), evidence.members.get(name)?.client.value()?.member_id))
             });
             self.member_ids.update(|ids| ids.extend(answers));
         }
@@ -162,34 +164,49 @@ impl InventoryTarget {
         EtcdEvidence { certificates, ..evidence }
     }
 
-    /// Probes the known members. A full probe also reads the member list, and is repeated if the members have changed.
+    /// Probes the known members. A full probe also looks for members that the configuration does not list, and is
+    /// repeated if they have changed. A cluster that has none pays nothing for that.
     async fn discover_and_probe(
         &self,
-        discovery: &Discovery,
         depth: Depth,
         now: &(dyn Fn() -> Time + Send + Sync),
     ) -> EtcdEvidence {
-        let known = self.known_members();
-        let entry = self.cluster.with_discovered_members(&known);
+        let (configured, known) = (&*self.cluster, self.known_members());
+        let entry = self.entry_with(&known);
         let probe = Box::pin(self.probe_members(&entry, depth, now));
         let has_members = !entry.etcd.members.is_empty();
-        if has_members && depth != Depth::Full {
+        if !configured.has_etcd() || (has_members && depth != Depth::Full) {
             return probe.await;
         }
-        let discover =
-            Box::pin(async { Survey::ask_all(&entry, discovery, &known).await.members().await });
-        let (evidence, found) = join(probe, self.with_member_access(discover)).await;
-        match found {
-            Ok(found) if found != *known => {
-                let changed = self.cluster.with_discovered_members(&found);
-                let evidence = Box::pin(self.probe_members(&changed, depth, now)).await;
-                EtcdEvidence { discovered: Some(Arc::new(found)), ..evidence }
+        let survey = || {
+            self.with_member_access(Box::pin(async {
+                let settings = configured.etcd.discovery_settings();
+                Survey::ask_all(&entry, &settings, &known).await.members().await
+            }))
+        };
+        let (evidence, surveyed) = if has_members && known.members.is_empty() {
+            let evidence = probe.await;
+            let read = evidence.quorum_read.as_ref();
+            if discovery::unlisted_members(configured, read).next().is_none() {
+                return evidence;
             }
-            Err(error) if !has_members => {
-                EtcdEvidence { read_error: Some(error.to_string()), ..evidence }
+            (evidence, survey().await)
+        } else {
+            join(probe, survey()).await
+        };
+        let found = match surveyed {
+            Ok(all) => {
+                let merged = discovery::merge_survey(configured, &known, all, &evidence);
+                self.with_member_access(Box::pin(merged)).await
             }
-            Ok(_) | Err(_) => evidence,
+            Err(_) if has_members => return evidence,
+            Err(error) => return EtcdEvidence { read_error: Some(error.to_string()), ..evidence },
+        };
+        if found == *known || found.members.is_empty() {
+            return evidence;
         }
+        let evidence = Box::pin(self.probe_members(&self.entry_with(&found), depth, now)).await;
+        EtcdEvidence { discovered: Some(Arc::new(found)), ..evidence }
     }
 
     /// Runs the `doctor` checks of the endpoints, if the entry has any. Also returns the entry with the members that
@@ -313,12 +330,12 @@ impl InventoryTarget {
         // whose preconditions, including the claims, were just read. It must start before those readings go stale.
         let (changes, _) = spec.scope_and_resume_policy(|name| call.text(name));
         if changes.affects_cluster() && !deadline.is_urgent() {
-            claims::ensure_no_foreign_claim(&self.cluster, call).await?;
+            claims::ensure_no_foreign_claim(&self.entry(), call).await?;
         }
         let entry = self.inventory_entry_for_call(call, false).await?;
         let done = route::perform_call(&entry, call, before, deadline).await?;
         if spec.returns_member_to_service && done.changed {
-            let on = ActionContext { cluster: &self.cluster, call };
+            let on = ActionContext { cluster: &self.entry(), call };
             self.tokens.invalidate_member(&on.member()?.client); // The member was restarted.
         }
         Ok(done)
@@ -362,10 +379,7 @@ impl Target for InventoryTarget {
         depth: Depth,
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, EtcdEvidence> {
-        match self.cluster.etcd.discovery.as_deref() {
-            Some(discovery) => Box::pin(self.discover_and_probe(discovery, depth, now)),
-            None => Box::pin(self.probe_members(&self.cluster, depth, now)),
-        }
+        Box::pin(self.discover_and_probe(depth, now))
     }
 
     fn hash_history<'a>(
@@ -375,7 +389,7 @@ impl Target for InventoryTarget {
     ) -> BoxFuture<'a, Option<HistoryHashes>> {
         Box::pin(async move {
             let entry = match &evidence.discovered {
-                Some(found) => Arc::new(self.cluster.with_discovered_members(found)),
+                Some(found) => self.entry_with(found),
                 None => self.entry(),
             };
             let hashes = Box::pin(etcd::probe::history::hash_history(&entry, evidence, checkpoint));
@@ -384,10 +398,21 @@ impl Target for InventoryTarget {
     }
 
     fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
-        *self.discovered.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(known);
-        if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_some() {
-            let listed = known.members.iter().map(|member| (member.name.clone(), member.id));
-            self.member_ids.update(|ids| *ids = listed.collect());
+        let before = std::mem::replace(
+            &mut *self.discovered.lock().unwrap_or_else(PoisonError::into_inner),
+            Arc::clone(known),
+        );
+        if self.cluster.prometheus.is_some() && before != *known {
+            let entry = self.entry_with(known);
+            let members = entry.etcd.members.iter().filter(|member| !member.is_listed());
+            let discovered = members.filter_map(|member| {
+                let found = known.members.iter().find(|found| found.peer == member.peer)?;
+                Some((member.name.clone(), found.id))
+            });
+            self.member_ids.update(|ids| {
+                ids.retain(|name, _| self.cluster.member(name.as_str()).is_some());
+                ids.extend(discovered);
+            });
         }
     }
 
@@ -469,7 +494,7 @@ impl Target for InventoryTarget {
     }
 
     fn reach<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, ()> {
-        Box::pin(route::preconnect_host(&self.cluster, call))
+        Box::pin(async move { route::preconnect_host(&self.entry(), call).await })
     }
 
     fn act<'a>(
@@ -500,12 +525,12 @@ impl Target for InventoryTarget {
     }
 
     fn renew(&self, run: RunId) -> BoxFuture<'_, ()> {
-        Box::pin(claims::renew(&self.cluster, run))
+        Box::pin(async move { claims::renew(&self.entry(), run).await })
     }
 
     fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            claims::release_claim(&self.cluster, run).await;
+            claims::release_claim(&self.entry(), run).await;
         })
     }
 
@@ -516,10 +541,9 @@ impl Target for InventoryTarget {
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<u64, Failure>> {
         let (question, limit) = (RemoveRetainedFiles(run, aside.clone()), deadline.remaining());
-        Box::pin(deadline::run_effect(
-            deadline,
-            remote::request_on_host(&self.cluster, &aside.host, question, limit),
-        ))
+        Box::pin(deadline::run_effect(deadline, async move {
+            remote::request_on_host(&self.entry(), &aside.host, question, limit).await
+        }))
     }
 
     fn commands(&self, call: &Call) -> Vec<ListedCommand> {
@@ -573,10 +597,10 @@ impl Target for InventoryTarget {
                     .map_err(|error| error.to_string()),
             );
         }
-        Box::pin(
-            etcd::preflight::hosts::read_cluster_toolsets(&self.cluster)
-                .map_err(|error| error.to_string()),
-        )
+        Box::pin(async {
+            let tools = etcd::preflight::hosts::read_cluster_toolsets(&self.entry()).await;
+            tools.map_err(|error| error.to_string())
+        })
     }
 
     fn examine(&self, at_rest: Vec<MemberName>) -> BoxFuture<'_, Vec<Finding>> {

@@ -1,14 +1,18 @@
-//! Reads the keys of an `etcd` section that has `endpoints` instead of `members`.
+//! Reads the keys of an `etcd` section that concern the members which it does not list.
 
 use std::path::{Path, PathBuf};
 
-use super::etcd::EtcdKeys;
+use super::{etcd::EtcdKeys, service::read_service};
 use crate::config::{
     Config,
-    values::field::{canonicalize_existing, read_url},
+    values::field::{canonicalize_existing, read_host_path, read_url},
 };
 use quorate_domain::{
-    inventory::{discovery::Discovery, platform::ENDPOINTS_LAYOUT},
+    inventory::{
+        Member,
+        discovery::{Discovery, MemberTemplate},
+        platform::ENDPOINTS_LAYOUT,
+    },
     rules::{
         codes,
         yaml::{
@@ -49,6 +53,23 @@ pub(super) fn read(
     }
     let endpoints = items.unwrap_or_default().iter().filter_map(|item| read_url(item, true, sink));
     Some(Discovery { endpoints: endpoints.collect(), distribution, scrape_port })
+}
+
+/// Reads the defaults that a discovered member takes. `None` unless they are complete, valid and of the layout of the
+/// `listed` members. Their errors are reported for the listed members that use them.
+pub(super) fn read_member_template(
+    keys: &EtcdKeys<'_>,
+    listed: &[Member],
+    sink: &DiagnosticSink<'_>,
+) -> Option<MemberTemplate> {
+    let (name, sink) = (MemberTemplate::NAME, &mut DiagnosticSink::new(sink.file(), sink.text()));
+    let template = MemberTemplate {
+        data_dir: read_host_path(keys.data_dir?, name, sink)?,
+        wal_dir: keys.wal_dir.and_then(|node| read_host_path(node, name, sink)),
+        service: read_service(keys.service?, keys.args, name, sink)?,
+    };
+    let has_same_layout = template.service.layout() == listed.first()?.service.layout();
+    (has_same_layout && sink.error_count() == 0).then_some(template)
 }
 
 fn reject_key(section: &Node, key: &str, why: &str, sink: &mut DiagnosticSink<'_>) {

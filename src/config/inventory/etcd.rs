@@ -25,7 +25,7 @@ use quorate_domain::{
     base::id::{HostName, MemberName},
     inventory::{
         Auth, Backups, Etcd, EtcdToolPaths, Host, Member, Service, Tls, Transport,
-        discovery::DISTRIBUTIONS,
+        discovery::{DISTRIBUTIONS, Origin},
     },
     rules::{
         codes,
@@ -49,7 +49,8 @@ keys! {
     pub(in crate::config) struct EtcdKeys<'n> {
         /// How the members are deployed. Required with `members`, and each member's `service` must match it.
         layout: Option<&'n Node> = optional(Unread(LAYOUTS));
-        /// All members of the etcd cluster.
+        /// The members of the etcd cluster. One that is added later is discovered, and takes the defaults below if an
+        /// entry of `hosts` has the address of its peer URL.
         members: Option<&'n Node> = alternative(NonEmpty(part("member")));
         /// Client URLs of members or of a load balancer. quorate reads the members from etcd and uses only its API, so
         /// `data_dir`, `wal_dir`, `service`, `args` and `tools` do not apply.
@@ -205,9 +206,20 @@ pub(in crate::config) fn read(
         check_layout(&members, node, layout, sink);
     }
     stateful_set::check_members_are_pods(&members, listed, sink);
+    let member_template = discovery::read_member_template(&keys, &members, sink).map(Box::new);
     let tools = tool_paths(keys.tools, &members);
     let backups = read_backups(keys.backups, default_backup_dir(&members), sink);
-    Some(Etcd { members, discovery, tls, auth, tools, write_rate_max, backups, allow })
+    Some(Etcd {
+        members,
+        member_template,
+        discovery,
+        tls,
+        auth,
+        tools,
+        write_rate_max,
+        backups,
+        allow,
+    })
 }
 
 /// Returns the members, after checking that none collides with another member or with quorate's store.
@@ -299,6 +311,7 @@ fn read_member(
         data_dir: data_dir?,
         wal_dir,
         service: service?,
+        origin: Origin::Listed,
     })
 }
 

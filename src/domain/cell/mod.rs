@@ -103,7 +103,7 @@ pub struct Cell {
     pub wake_at: Option<Time>,
     /// Whether quorate is shutting down. The open runs then stop advancing.
     pub is_stopping: bool,
-    /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
+    /// The inventory entry with its discovered members, if it has any.
     inventory_with_discovered: Option<Arc<Cluster>>,
     /// The inventory entry, and the expression variable `cluster` that was built from it. Every decision reads that
     /// variable, so it is kept while an incident is open.

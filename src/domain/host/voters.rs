@@ -3,12 +3,11 @@
 //! The inventory may name a member's host. Otherwise the address in its peer URL decides. A node whose role suggests
 //! etcd, and that matches no member, may run any voter that is not known to be elsewhere.
 
-use std::net::IpAddr;
-
 use super::machines::Machines;
 use crate::{
-    base::id::{HostName, MemberName},
+    base::id::{HostName, MemberName, NodeName},
     etcd::verdict::Judgement,
+    inventory::address::{self, NoMachine},
     node::{evidence::Node, verdict::NodeState},
 };
 
@@ -48,18 +47,40 @@ impl<'a> Machines<'a> {
         Place { host: Some(host), node: self.node_of(host).map(|(_, state)| &*state.node) }
     }
 
-    /// Whether a member is known to run on a machine.
-    pub(crate) fn runs_member(self, place: Place<'_>, name: &MemberName) -> bool {
-        let member = self.cluster.member(name.as_str());
-        if member.is_some_and(|member| place.host == Some(member.host.as_str())) {
-            return true;
-        }
-        // A member outside the inventory is named by its peer URL.
-        let peer = member.map_or(name.as_str(), |member| &member.peer);
-        let Some(peer) = remote_address(peer) else { return false };
+    /// A member's peer URL. One that is not probed is named by it.
+    fn peer_of<'n>(self, name: &'n MemberName) -> &'n str
+    where
+        'a: 'n,
+    {
+        self.cluster.member(name.as_str()).map_or(name.as_str(), |member| &member.peer)
+    }
+
+    /// The addresses that a machine's node reports, and the one that the inventory gives its host.
+    fn addresses_of<'p>(self, place: Place<'p>) -> Vec<&'p str>
+    where
+        'a: 'p,
+    {
         let listed = place.host.and_then(|host| self.cluster.hosts.get(host)?.address.as_deref());
         let reported = place.node.into_iter().flat_map(|node| &node.addresses);
-        reported.map(|address| &**address).chain(listed).any(|own| is_same_address(own, peer))
+        reported.map(|address| &**address).chain(listed).collect()
+    }
+
+    /// Whether a member runs on a machine, or may because the machine shares its address with another.
+    fn runs_member(self, place: Place<'_>, name: &MemberName) -> bool {
+        let member = self.cluster.member(name.as_str());
+        member.is_some_and(|member| place.host == Some(member.host.as_str()))
+            || address::is_peer_at(self.peer_of(name), self.addresses_of(place))
+    }
+
+    /// The node that a member runs on: that of its host, or else the only one with its address.
+    pub(crate) fn node_of_member(self, name: &MemberName) -> Result<&'a NodeName, NoMachine> {
+        let host = self.cluster.member(name.as_str()).map(|member| member.host.as_str());
+        if let Some((node, _)) = host.and_then(|host| self.node_of(host)) {
+            return Ok(node);
+        }
+        let nodes = self.nodes.into_iter().flat_map(|all| &all.nodes);
+        let nodes = nodes.map(|(node, state)| (node, self.addresses_of(Place::of_node(state))));
+        address::machine_of(self.peer_of(name), nodes)
     }
 
     /// Whether a machine runs a member of the inventory, or is labelled as running one.
@@ -78,46 +99,13 @@ impl<'a> Machines<'a> {
         let is_listed = |host: &str| self.cluster.hosts.contains_key(host);
         let is_elsewhere = |name: &MemberName| {
             let member_host = self.cluster.member(name.as_str()).map(|it| it.host.as_str());
-            let mut nodes = self.nodes.into_iter().flat_map(|all| all.nodes.values());
             (member_host.is_some_and(is_listed) && place.host.is_some_and(is_listed))
-                || nodes.any(|other| self.runs_member(Place::of_node(other), name))
+                || self.node_of_member(name) != Err(NoMachine::Unmatched)
         };
         let importance = |name: &&MemberName| {
             etcd.members.get(*name).map(|it| (it.follows == Some(true), it.alive != Some(false)))
         };
         let assumed = etcd.voters.iter().filter(|name| !is_elsewhere(name)).max_by_key(importance);
         LocalVoters { names: assumed.into_iter().collect(), is_assumed: true }
-    }
-}
-
-/// The host name or IP address in a URL, unless it is one that every machine has.
-fn remote_address(url: &str) -> Option<&str> {
-    let authority = url.split_once("://")?.1.split('/').next()?;
-    let address = authority.rsplit_once(':').map_or(authority, |(address, _)| address);
-    let address = address.trim_matches(['[', ']']);
-    let is_local = address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
-    (!is_local && address != "localhost").then_some(address)
-}
-
-fn is_same_address(one: &str, other: &str) -> bool {
-    one.eq_ignore_ascii_case(other) || one.parse().is_ok_and(|ip: IpAddr| other.parse() == Ok(ip))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn peer_url_matches_a_node_address() {
-        for (peer, address, expected) in [
-            ("https://10.0.0.1:2380", "10.0.0.1", true),
-            ("https://10.0.0.11:2380", "10.0.0.1", false),
-            ("https://[fd00:0::1]:2380/", "fd00::1", true),
-            ("https://N1.example:2380", "n1.example", true),
-            ("http://127.0.0.1:2380", "127.0.0.1", false),
-        ] {
-            let is_match = remote_address(peer).is_some_and(|it| is_same_address(address, it));
-            assert_eq!(is_match, expected, "{peer}");
-        }
     }
 }

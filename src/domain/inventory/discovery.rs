@@ -1,19 +1,30 @@
-//! The members of a cluster whose inventory entry has only `etcd.endpoints`.
+//! The members that etcd lists and `etcd.members` does not: all of them with `etcd.endpoints`, and otherwise those that
+//! someone has added by hand.
 //!
 //! Probes read them from etcd's member list. The cell journals them, because that list is unreliable without a quorum.
+//! Each is probed at its client URL. It can be repaired only once it has a host, which takes a single entry of `hosts`
+//! with its address, and that host showing its data where `etcd.data_dir` says.
+
+use std::{borrow::Cow, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, Member, Service};
-use crate::base::id::{EtcdId, MemberName};
+use super::{
+    Cluster, Etcd, Member, Service,
+    address::{self, NoMachine},
+};
+use crate::{
+    base::id::{EtcdId, HostName, MemberName},
+    etcd::probe::quorum_reads::host_and_port,
+};
 
 /// The values of `etcd.distribution`. Each is the anchor of a procedure in `docs/platforms/endpoints.md`.
 pub const DISTRIBUTIONS: &[&str] = &["rke2", "talos", "bitnami", "etcd-operator"];
 
-/// The data directory of a discovered member. No file can exist below it, so nothing is written there by mistake.
+/// The data directory of a member without a host. No file can exist below it, so nothing is written there by mistake.
 const NO_DATA_DIR: &str = "/dev/null";
 
-/// The most members of earlier clusters that are remembered beside the current ones.
+/// The most members that are remembered although the last member list lacks them.
 const FORMER_MEMBERS_MAX: usize = 16;
 
 /// The settings for finding a cluster's members.
@@ -25,6 +36,41 @@ pub struct Discovery {
     pub distribution: Option<&'static str>,
     /// The port on which Prometheus scrapes the members, if it is not their client port.
     pub scrape_port: Option<u32>,
+}
+
+/// How a member came into the inventory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// `etcd.members` lists it.
+    #[default]
+    Listed,
+    /// It was discovered.
+    Discovered {
+        /// Why it has no host, if it has none although the listed members have.
+        why_no_host: Option<String>,
+    },
+}
+
+/// The defaults of an `etcd` section for a member, with [`Self::NAME`] in place of `${member}`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MemberTemplate {
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The WAL directory, if it is a separate one.
+    pub wal_dir: Option<PathBuf>,
+    /// The service.
+    pub service: Service,
+}
+
+impl MemberTemplate {
+    /// Stands for the member's name. It is a valid name itself, so that the defaults are validated as for any member.
+    pub const NAME: &'static str = "quorate-discovered-member";
+
+    /// Fills in a name, in whichever paths and arguments the kind of service has.
+    fn for_member(&self, name: &MemberName) -> Option<Self> {
+        let json = serde_json::to_string(self).ok()?;
+        serde_json::from_str(&json.replace(Self::NAME, name.as_str())).ok()
+    }
 }
 
 /// A member from etcd's member list.
@@ -40,6 +86,9 @@ pub struct DiscoveredMember {
     pub client: String,
     /// Its peer URL.
     pub peer: String,
+    /// The host that has shown its data while it served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostName>,
 }
 
 /// The members that were found through a set of endpoints.
@@ -60,39 +109,36 @@ impl DiscoveredMembers {
         if discovery.endpoints.iter().any(is_known) { &self.members } else { &[] }
     }
 
-    /// Replaces the members with those that one cluster lists.
+    /// Adds the members that one cluster lists. One that keeps its name and peer URL keeps its host, since a repair
+    /// gives it a new ID.
     ///
-    /// The members of another cluster stay, unless their name or address was taken over. The new cluster may be an
-    /// emptied member that started alone, and the old members must still be probed then.
+    /// The other members stay, unless their identity, name or address was taken over. The list may come from an emptied
+    /// member that started alone, and only the cell can tell.
     #[must_use]
     pub fn with_listed(&self, discovery: &Discovery, mut members: Vec<DiscoveredMember>) -> Self {
+        let known = self.members_for(discovery);
+        for new in &mut members {
+            let old = known.iter().find(|old| old.name == new.name && old.peer == new.peer);
+            new.host = old.and_then(|old| old.host.clone());
+        }
         let is_replaced = |old: &DiscoveredMember| {
             members.iter().any(|new| {
-                new.cluster_id == old.cluster_id
+                (new.cluster_id, new.id) == (old.cluster_id, old.id)
                     || new.name == old.name
                     || new.client == old.client
                     || new.peer == old.peer
             })
         };
-        let former = self.members_for(discovery).iter().filter(|old| !is_replaced(old));
+        let former = known.iter().filter(|old| !is_replaced(old));
         let former: Vec<_> = former.take(FORMER_MEMBERS_MAX).cloned().collect();
         members.extend(former);
         members.sort_by(|a, b| a.name.cmp(&b.name));
         Self { endpoints: discovery.endpoints.clone(), members }
     }
-
-    /// Only the members of the cluster `id`. `None` if that is all of them, or none.
-    pub(crate) fn narrowed_to(&self, id: EtcdId) -> Option<Self> {
-        let in_cluster = || self.members.iter().filter(move |one| one.cluster_id == id);
-        (1..self.members.len()).contains(&in_cluster().count()).then(|| Self {
-            endpoints: self.endpoints.clone(),
-            members: in_cluster().cloned().collect(),
-        })
-    }
 }
 
 impl DiscoveredMember {
-    fn to_member(&self, discovery: &Discovery) -> Member {
+    fn without_host(&self, discovery: &Discovery) -> Member {
         let instance = discovery.scrape_port.and_then(|port| {
             let (host, _) = self.client.split_once("://")?.1.rsplit_once(':')?;
             Some(format!("{host}:{port}"))
@@ -107,27 +153,101 @@ impl DiscoveredMember {
             data_dir: NO_DATA_DIR.into(),
             wal_dir: None,
             service: Service::External,
+            origin: Origin::Discovered { why_no_host: None },
         }
     }
 }
 
+impl Etcd {
+    /// Where members are discovered: at `etcd.endpoints`, or else at the listed members.
+    pub fn discovery_settings(&self) -> Cow<'_, Discovery> {
+        self.discovery.as_deref().map_or_else(
+            || {
+                let listed = self.members.iter().filter(|member| member.is_listed());
+                let endpoints = listed.map(|member| member.client.clone()).collect();
+                Cow::Owned(Discovery { endpoints, ..Discovery::default() })
+            },
+            Cow::Borrowed,
+        )
+    }
+}
+
 impl Cluster {
-    /// This entry with the discovered members filled in. An entry that lists its members is unchanged.
+    /// This configured entry with the discovered members added. A listed member keeps its entry.
     #[must_use]
     pub fn with_discovered_members(&self, known: &DiscoveredMembers) -> Self {
+        let discovery = self.etcd.discovery_settings();
         let mut cluster = self.clone();
-        if let Some(discovery) = &self.etcd.discovery {
-            let members = known.members_for(discovery).iter();
-            cluster.etcd.members = members.map(|one| one.to_member(discovery)).collect();
+        for found in known.members_for(&discovery) {
+            if self.etcd.discovery.is_some() {
+                cluster.etcd.members.push(found.without_host(&discovery));
+            } else if !self.lists_address_of(found) {
+                let member = cluster.added_member(found, &discovery);
+                cluster.etcd.members.push(member);
+            }
         }
+        cluster.etcd.members.sort_by_key(|member| !member.has_host());
         cluster
+    }
+
+    /// Whether a member of this configured entry has the peer or client address of `found`.
+    pub fn lists_address_of(&self, found: &DiscoveredMember) -> bool {
+        self.etcd.members.iter().any(|listed| {
+            host_and_port(&listed.peer) == host_and_port(&found.peer)
+                || host_and_port(&listed.client) == host_and_port(&found.client)
+        })
+    }
+
+    /// The entry of a member that was added beside the listed ones. Without a host it is named by its peer URL, like a
+    /// member that is not probed, because a listed member may have its name.
+    fn added_member(&self, found: &DiscoveredMember, discovery: &Discovery) -> Member {
+        let why = match self.presumed_entry(found) {
+            Ok(member) if found.host.as_ref() == Some(&member.host) => return member,
+            Ok(Member { host, data_dir, .. }) => {
+                format!(
+                    "{host} has not shown it as a voter with its data in {}",
+                    data_dir.display()
+                )
+            }
+            Err(why) => why,
+        };
+        Member {
+            name: found.peer.as_str().into(),
+            origin: Origin::Discovered { why_no_host: Some(why) },
+            ..found.without_host(discovery)
+        }
+    }
+
+    /// The entry that a discovered member gets if the host with its address shows its data, or why it can get none.
+    pub fn presumed_entry(&self, found: &DiscoveredMember) -> Result<Member, String> {
+        let name = &found.name;
+        if !self.etcd.has_host_access() {
+            return Err("it is not one of the listed pods".into());
+        }
+        let hosts = self.hosts.iter().map(|(name, host)| (name, host.address.as_deref()));
+        let host = address::machine_of(&found.peer, hosts).map_err(|why| match why {
+            NoMachine::Unmatched => "no entry of `hosts` matches its address".to_owned(),
+            NoMachine::Ambiguous(hosts) => format!("the hosts {hosts} share its address"),
+        })?;
+        if let Some(other) = self.etcd.members.iter().find(|other| other.host == *host) {
+            return Err(format!("{host} has its address, but is the host of {}", other.name));
+        }
+        // A member whose name is ambiguous or unsafe is known by its ID, under which it could not rejoin.
+        if self.member(name.as_str()).is_some() || name.as_str() == found.id.to_string() {
+            return Err("its name is invalid, or is also that of another member".into());
+        }
+        let template = self.etcd.member_template.as_ref().and_then(|it| it.for_member(name));
+        let MemberTemplate { data_dir, wal_dir, service } =
+            template.ok_or("`etcd.data_dir` and `etcd.service` are not both set")?;
+        let member = found.without_host(&Discovery::default());
+        Ok(Member { host: host.clone(), data_dir, wal_dir, service, ..member })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inventory::sample;
+    use crate::inventory::{Host, Transport, sample};
 
     fn through(endpoint: &str) -> Discovery {
         Discovery { endpoints: vec![endpoint.into()], ..Discovery::default() }
@@ -136,10 +256,11 @@ mod tests {
     fn listed(cluster: u64, names: &[&str]) -> Vec<DiscoveredMember> {
         let member = |name: &&str| DiscoveredMember {
             name: (*name).into(),
-            id: EtcdId(1),
+            id: EtcdId(name[1..].parse().unwrap()),
             cluster_id: EtcdId(cluster),
             client: format!("http://{name}:2379"),
             peer: format!("http://{name}:2380"),
+            host: None,
         };
         names.iter().map(member).collect()
     }
@@ -153,13 +274,64 @@ mod tests {
     fn other_cluster_displaces_no_member() {
         let discovery = through("http://lb:2379");
         let shrunk = three_members().with_listed(&discovery, listed(1, &["m1"]));
-        assert_eq!(shrunk.members, listed(1, &["m1"]));
-        assert_eq!(shrunk.narrowed_to(EtcdId(1)), None);
+        assert_eq!(shrunk, three_members());
 
         let mixed = three_members().with_listed(&discovery, listed(2, &["m1"]));
         assert_eq!(mixed.members, [listed(2, &["m1"]), listed(1, &["m2", "m3"])].concat());
-        assert_eq!(mixed.narrowed_to(EtcdId(2)).unwrap().members, listed(2, &["m1"]));
-        assert_eq!(mixed.narrowed_to(EtcdId(3)), None);
+    }
+
+    /// A cluster that lists `m1`, and has the spare host `h4` with the address of `m4`.
+    fn cluster_with_spare_host() -> Cluster {
+        let mut cluster = sample::cluster(["m1"]);
+        let Member { data_dir, wal_dir, service, .. } = sample::member(MemberTemplate::NAME);
+        cluster.etcd.member_template = Some(MemberTemplate { data_dir, wal_dir, service }.into());
+        add_host(&mut cluster, "h4");
+        cluster
+    }
+
+    fn add_host(cluster: &mut Cluster, name: &str) {
+        let host = Host { address: Some("m4".into()), ..Host::with_transport(Transport::Local) };
+        cluster.hosts.insert(name.into(), host);
+    }
+
+    /// `m1` and `m4`, after `h4` has shown the data of `m4`.
+    fn confirmed_members() -> DiscoveredMembers {
+        let mut members = listed(1, &["m1", "m4"]);
+        members[1].host = Some("h4".into());
+        DiscoveredMembers { endpoints: vec!["http://m1:2379".into()], members }
+    }
+
+    #[test]
+    fn added_member_takes_the_defaults() {
+        let (cluster, known) = (cluster_with_spare_host(), confirmed_members());
+        let added = Member {
+            host: "h4".into(),
+            metrics: None,
+            origin: Origin::Discovered { why_no_host: None },
+            ..sample::member("m4")
+        };
+        let expected = [sample::member("m1"), added];
+        assert_eq!(cluster.with_discovered_members(&known).etcd.members, expected);
+        let rebuilt = known.with_listed(&cluster.etcd.discovery_settings(), listed(2, &["m4"]));
+        assert_eq!(cluster.with_discovered_members(&rebuilt).etcd.members, expected);
+    }
+
+    #[test]
+    fn doubtful_match_gives_no_host() {
+        let check = |expected: &str, change: fn(&mut Cluster, &mut DiscoveredMember)| {
+            let (mut cluster, mut known) = (cluster_with_spare_host(), confirmed_members());
+            change(&mut cluster, &mut known.members[1]);
+            let cluster = cluster.with_discovered_members(&known);
+            assert_eq!(cluster.etcd.hosted_members().len(), 1, "{expected}");
+            let origin = format!("{:?}", cluster.member("http://m4:2380").unwrap().origin);
+            assert!(origin.contains(expected), "{origin}");
+        };
+        check("h4 and h5 share", |cluster, _| add_host(cluster, "h5"));
+        check("no entry of `hosts`", |cluster, _| drop(cluster.hosts.remove("h4")));
+        check("is the host of m1", |cluster, _| cluster.etcd.members[0].host = "h4".into());
+        check("are not both set", |cluster, _| cluster.etcd.member_template = None);
+        check("that of another member", |_, found| found.name = "m1".into());
+        check("its data in /data/m4", |_, found| found.host = None);
     }
 
     #[test]

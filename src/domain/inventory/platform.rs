@@ -141,7 +141,12 @@ impl Etcd {
         })
     }
 
-    /// Whether the members run on hosts that quorate can reach.
+    /// Whether every member runs on a host that quorate can reach, including those that were discovered.
+    pub fn has_access_to_all_hosts(&self) -> bool {
+        self.has_host_access() && self.members.iter().all(super::Member::has_host)
+    }
+
+    /// Whether the listed members run on hosts that quorate can reach.
     pub fn has_host_access(&self) -> bool {
         self.capabilities().contains(&PlatformCapability::HostAccess)
     }

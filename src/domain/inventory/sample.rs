@@ -29,6 +29,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         hosts: hosts.collect(),
         etcd: Etcd {
             members,
+            member_template: None,
             discovery: None,
             tls: None,
             auth: None,
@@ -83,6 +84,7 @@ pub fn member(name: &str) -> Member {
             unmask: Some(command("unmask")),
             is_masked: None,
         }),
+        origin: super::discovery::Origin::Listed,
     }
 }
 

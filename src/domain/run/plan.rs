@@ -188,9 +188,8 @@ impl Plan {
         add(&inventory.etcd.backups.dir.to_string_lossy());
         let member_by_name =
             |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
-        // Discovered members change without a change of the configuration, and a run keeps nothing on them.
-        let listed = self.members.iter().filter(|_| inventory.etcd.discovery.is_none());
-        for member in listed.filter_map(member_by_name) {
+        // Discovered members change without a change of the configuration.
+        for member in self.members.iter().filter_map(member_by_name).filter(|one| one.is_listed()) {
             let address =
                 inventory.hosts.get(&member.host).and_then(|host| host.address.as_deref());
             for text in [&member.peer, member.host.as_str(), address.unwrap_or_default()] {

@@ -24,6 +24,8 @@ pub enum ApprovalCause {
     Silence,
     /// The alert may be about another cluster.
     AlertOrigin,
+    /// The repair affects a member that `etcd.members` does not list.
+    Discovered,
     /// A backup has newer data than the survivor.
     NewerBackup,
     /// An operator has denied an earlier request.

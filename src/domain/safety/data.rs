@@ -64,6 +64,7 @@ pub(super) fn check_wals_unchanged(facts: &SafetyCheckInput<'_>) -> SafetyCheckR
 /// If the step names a member, checks only that member. Otherwise checks all members when etcd runs in pods, and each
 /// reachable voter that seems to have no data when it runs on hosts.
 pub(super) fn check_data_accounted_for(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
+    super::fencing::check_no_voter_runs_without_host(facts)?;
     if !facts.has_host_access() {
         let members = facts.run.plan.members.iter().map(MemberName::as_str);
         let is_subject = |member: &&str| {

@@ -8,6 +8,7 @@ use crate::{
 };
 
 pub(super) fn check_others_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
+    check_no_voter_runs_without_host(facts)?;
     let history = facts.history;
     let mut members = other_voters(facts);
     // When restoring a backup, the member chosen to receive it must be fenced too, until the restored data is in place.
@@ -98,6 +99,22 @@ fn check_service_fenced(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChe
              and move its data aside, as the phase `fence-others` does"
         )
     })
+}
+
+/// Refuses while a voter without a host shows a sign of life. No step can read its data or fence it.
+pub(super) fn check_no_voter_runs_without_host(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
+    let members = facts.cluster.etcd.members.iter();
+    for member in members.filter(|one| !one.has_host()) {
+        let state = facts.etcd_judgement()?.members.get(&member.name);
+        if state.is_some_and(|state| state.voter && state.may_run) {
+            return refuse(format!(
+                "The voter {} still runs, and has no host on which quorate could read or fence it. It may have the \
+                 newest data. Add it to `etcd.members`, or stop it and attest it",
+                member.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Requires an attestation for a member whose host is unreachable, and no sign that the host is still on.

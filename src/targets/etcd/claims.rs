@@ -136,7 +136,7 @@ pub(super) async fn read_with_host_timeouts(
             tokio::time::timeout(cluster.probe_timeout, Box::pin(lease::read_claim(cluster)));
         return read.await.ok().flatten().into_iter().collect();
     }
-    let asked = cluster.etcd.members.iter().map(|member| {
+    let asked = cluster.etcd.hosted_members().iter().map(|member| {
         let about = ClaimRequest { member: member.name.clone(), work: ClaimOperation::Read };
         request_on_host(cluster, &member.host, about, limit(&member.host))
     });
@@ -170,7 +170,7 @@ pub(crate) async fn acquire_on_all_members(
     if cluster.hosting_cluster.is_some() {
         return lease::acquire_claim(cluster, call, &new_claim(run)).await.map(|()| true);
     }
-    let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
+    let mut members: Vec<&Member> = cluster.etcd.hosted_members().iter().collect();
     members.sort_by(|a, b| a.peer.cmp(&b.peer));
     let given_up = call.args.get("given_up").and_then(Value::as_list).unwrap_or_default();
     let is_given_up =
@@ -226,7 +226,11 @@ pub(crate) fn claim_file_locations(cluster: &Cluster, run: RunId) -> Vec<String>
     if cluster.hosting_cluster.is_some() {
         return vec![lease::lease_display_name(cluster)];
     }
-    let paths = cluster.etcd.members.iter().map(|member| MemberRunPaths::new(cluster, member, run));
+    let paths = cluster
+        .etcd
+        .hosted_members()
+        .iter()
+        .map(|member| MemberRunPaths::new(cluster, member, run));
     paths.map(|paths| claim::claim_file_path(&paths).display().to_string()).collect()
 }
 
@@ -235,7 +239,7 @@ pub(crate) async fn renew(cluster: &Cluster, run: RunId) {
     if cluster.hosting_cluster.is_some() {
         return drop(lease::renew_claim(cluster, run).await); // A failure is retried at the next probe.
     }
-    let members = cluster.etcd.members.iter();
+    let members = cluster.etcd.hosted_members().iter();
     let renewed = members
         .map(|member| send_claim_request(cluster, member, ClaimOperation::Renew(new_claim(run))));
     join_all(renewed).await;
@@ -247,7 +251,7 @@ pub(crate) async fn release_claim(cluster: &Cluster, run: RunId) -> bool {
     if cluster.hosting_cluster.is_some() {
         return lease::release_claim(cluster, run).await.unwrap_or(false);
     }
-    let all: Vec<&Member> = cluster.etcd.members.iter().collect();
+    let all: Vec<&Member> = cluster.etcd.hosted_members().iter().collect();
     release_on_members(cluster, &all, run).await
 }
 

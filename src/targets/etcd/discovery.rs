@@ -1,4 +1,4 @@
-//! Finds the members of a cluster with only `etcd.endpoints`, and a client URL for each.
+//! Finds the members that the configuration does not list, a client URL for each, and its host if it has one.
 //!
 //! Neither kind of URL can be taken at face value. An advertised one may be unreachable or shared by several members,
 //! and a configured one may be a load balancer. The member ID in each answer shows where a URL leads.
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     BRIEF_PROBE_TIMEOUT,
     detect::{is_routable, with_host_of},
+    host::{questions::ReadDataState, remote::request_on_host},
     net::http::RequestFailure,
 };
 use quorate_domain::{
@@ -26,10 +27,10 @@ use quorate_domain::{
     },
     etcd::{
         health::preflight::{Capability, Finding},
-        probe::evidence::{ListedMember, MemberStatus},
+        probe::evidence::{EtcdEvidence, ListedMember, MemberStatus, QuorumRead},
     },
     inventory::{
-        Cluster,
+        Cluster, Member,
         discovery::{DiscoveredMember, DiscoveredMembers, Discovery},
     },
 };
@@ -82,7 +83,7 @@ impl<'a> Survey<'a> {
     ) -> Self {
         let members = known.members_for(discovery);
         // Once members are known, this runs beside a probe and must not outlast it by much.
-        let limit = if members.is_empty() {
+        let limit = if cluster.etcd.members.is_empty() {
             cluster.probe_timeout
         } else {
             cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT)
@@ -95,8 +96,8 @@ impl<'a> Survey<'a> {
         Self { cluster, discovery, known, limit, answers: urls.into_iter().zip(statuses).collect() }
     }
 
-    /// The current members. One that has never started has no client URL yet, and is left out.
-    pub(crate) async fn members(&self) -> Result<DiscoveredMembers, DiscoveryError> {
+    /// The members that etcd lists. One that has never started has no client URL yet, and is left out.
+    pub(crate) async fn members(&self) -> Result<Vec<DiscoveredMember>, DiscoveryError> {
         let (cluster_id, listed) = self.read_member_list().await?;
         let described: Vec<_> =
             listed.iter().map(|one| self.describe_member(one, &listed, cluster_id)).collect();
@@ -104,7 +105,7 @@ impl<'a> Survey<'a> {
         if members.is_empty() {
             return Err(DiscoveryError::Unread("no member advertises an HTTP client URL".into()));
         }
-        Ok(self.known.with_listed(self.discovery, members))
+        Ok(members)
     }
 
     /// Reads the member list linearizably. A local list is accepted only while no member is known, so that a cluster
@@ -134,7 +135,7 @@ impl<'a> Survey<'a> {
         let has_leader = sources.iter().any(|(_, status)| is_led(status));
         if has_leader {
             sources.retain(|(_, status)| is_led(status));
-        } else if !self.known.members_for(self.discovery).is_empty() {
+        } else if !self.cluster.etcd.members.is_empty() {
             return Err(DiscoveryError::NoLeader);
         }
         let clusters: BTreeMap<EtcdId, &str> =
@@ -174,6 +175,7 @@ impl<'a> Survey<'a> {
             cluster_id,
             client,
             peer,
+            host: None,
         })
     }
 
@@ -247,7 +249,7 @@ impl<'a> Survey<'a> {
     pub(crate) async fn try_members(
         &self,
     ) -> Result<(DiscoveredMembers, Vec<(MemberName, String)>), DiscoveryError> {
-        let found = self.members().await?;
+        let found = DiscoveredMembers::default().with_listed(self.discovery, self.members().await?);
         let asked: Vec<_> =
             found.members.iter().map(|one| self.answering_id(&one.client)).collect();
         let answers = found.members.iter().zip(join_all(asked).await);
@@ -291,6 +293,66 @@ impl<'a> Survey<'a> {
         ));
         (found, findings)
     }
+}
+
+/// The members in a probe's list that have started, and that the configured entry does not list.
+pub(crate) fn unlisted_members<'a>(
+    configured: &'a Cluster,
+    read: Option<&'a QuorumRead>,
+) -> impl Iterator<Item = &'a ListedMember> {
+    let all = read.into_iter().flat_map(|read| read.members.iter());
+    all.filter(|(name, one)| configured.member(name.as_str()).is_none() && !one.never_started())
+        .map(|(_, one)| one)
+}
+
+/// Updates the known members with those that a survey found, apart from the listed ones. `evidence` tells those apart,
+/// because a listed member may spell its URLs differently.
+pub(crate) async fn merge_survey(
+    configured: &Cluster,
+    known: &DiscoveredMembers,
+    mut surveyed: Vec<DiscoveredMember>,
+    evidence: &EtcdEvidence,
+) -> DiscoveredMembers {
+    let unlisted = |id: EtcdId| {
+        unlisted_members(configured, evidence.quorum_read.as_ref()).find(|one| one.id == id)
+    };
+    if !configured.etcd.members.is_empty() {
+        surveyed
+            .retain(|found| unlisted(found.id).is_some() && !configured.lists_address_of(found));
+    }
+    let mut merged = known.with_listed(&configured.etcd.discovery_settings(), surveyed);
+    for index in 0..merged.members.len() {
+        let (found, entry) = (&merged.members[index], configured.with_discovered_members(&merged));
+        // A learner gets no host, or quorate would promote it while its owner is still at work.
+        let is_voter = unlisted(found.id).is_some_and(|listed| !listed.learner);
+        let is_new = known.members.iter().all(|old| old.id != found.id);
+        let is_serving = evidence
+            .members
+            .values()
+            .any(|one| one.client.value().is_some_and(|status| status.member_id == found.id));
+        if is_voter
+            && let Ok(presumed) = entry.presumed_entry(found)
+            && (is_serving || (is_new && answers_now(&entry, found).await))
+            && has_data_of(entry, &presumed, found.id).await
+        {
+            merged.members[index].host = Some(presumed.host);
+        }
+    }
+    merged
+}
+
+async fn answers_now(cluster: &Cluster, member: &DiscoveredMember) -> bool {
+    let limit = cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT);
+    let status = Box::pin(fetch_member_status(cluster, &member.client, limit)).await;
+    status.is_ok_and(|status| status.member_id == member.id)
+}
+
+/// Whether the directories of a presumed entry hold the WAL of the member `id`.
+async fn has_data_of(mut entry: Cluster, presumed: &Member, id: EtcdId) -> bool {
+    entry.etcd.members.insert(0, presumed.clone());
+    let (question, limit) = (ReadDataState(presumed.name.clone()), entry.probe_timeout);
+    let data = request_on_host(&entry, &presumed.host, question, limit.min(BRIEF_PROBE_TIMEOUT));
+    Box::pin(data).await.is_ok_and(|data| data.owner == Some(id))
 }
 
 /// The member's own name, or its ID if other members share the name, as with etcd's default, or the name is unsafe.

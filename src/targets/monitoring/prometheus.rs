@@ -95,10 +95,10 @@ pub(crate) async fn find_targets(
         let own: Vec<_> = series.iter().filter(|one| one.has_instance_in(&instances)).collect();
         let up = judge_up(&own, now).unwrap_or_else(|| {
             // A discovered member's `instance` is only a guess from `etcd.scrape_port`.
-            if member.instance.is_none() || cluster.etcd.discovery.is_some() {
+            if member.instance.is_none() || !member.is_listed() {
                 unmatched.push(member);
             }
-            Err(no_target_failure(member, endpoint, cluster))
+            Err(no_target_failure(member, endpoint))
         });
         targets.insert(member.name.clone(), ScrapeTarget { instances, up, age: up_age(&own, now) });
     }
@@ -150,10 +150,10 @@ fn ambiguity_failure(label: &str) -> RequestFailure {
     RequestFailure::new(UnknownReadingCause::Unsupported, detail)
 }
 
-fn no_target_failure(member: &Member, endpoint: &Endpoint, cluster: &Cluster) -> RequestFailure {
+fn no_target_failure(member: &Member, endpoint: &Endpoint) -> RequestFailure {
     let wanted = instance_label_values(member).collect::<Vec<_>>().join(" or ");
     let selector = if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
-    let advice = if member.instance.is_some() && cluster.etcd.discovery.is_none() {
+    let advice = if member.instance.is_some() && member.is_listed() {
         "Correct or remove the member's `instance`"
     } else {
         "Add the member to a scrape job that has `etcd` in its name"

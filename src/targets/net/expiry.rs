@@ -82,7 +82,7 @@ async fn read_cluster_certificates(cluster: &Cluster) -> Vec<CertificateValidity
         let port = |url: &String, port: &str| {
             (url.clone(), format!("the {port} port of {name}"), name.clone())
         };
-        let peer = cluster.etcd.discovery.is_none().then(|| port(&member.peer, "peer"));
+        let peer = member.has_host().then(|| port(&member.peer, "peer"));
         std::iter::once(port(&member.client, "client")).chain(peer)
     });
     let ports =

@@ -1,5 +1,6 @@
 //! Repairs of single members while the cluster has a quorum.
 
+mod added;
 mod automatic_actions;
 mod corruption;
 mod damaged;

@@ -259,7 +259,9 @@ impl Observer<'_> {
         self.draft.adopt_discovered_members(&result.evidence);
         self.draft.cell.probes.exit_times.update(&result.evidence);
         let mut probe = self.assess_evidence(result.evidence.clone());
-        self.draft.forget_replaced_members(&probe.judgement);
+        if self.draft.forget_departed_members(&probe) {
+            probe = self.assess_remaining_members(result.evidence.clone());
+        }
         let needs_full_probe = result.is_shallow && !probe.judgement.is_healthy();
         let probes = &mut self.draft.cell.probes;
         probes.last_error = None;
@@ -332,6 +334,7 @@ impl Observer<'_> {
         let blocked = self.draft.cell.blocking_run_advice(probe);
         let removed = self.draft.cell.removal_warnings(&probe.judgement);
         let divergent = self.draft.cell.divergent_voter_warnings(probe);
+        let ambiguous = self.draft.cell.ambiguous_node_warnings();
         let probes = &mut self.draft.cell.probes;
         let mut found =
             warnings(&inventory.etcd, probe, probes.last_known.as_deref(), self.draft.now);
@@ -339,6 +342,7 @@ impl Observer<'_> {
         found.extend(divergent);
         found.extend(delay_warning);
         found.extend(removed);
+        found.extend(ambiguous);
         found.extend(foreign_claim.map(|text| Warning { kind: WarningKind::Claimed, text }));
         found.extend(blocked.map(|text| Warning { kind: WarningKind::Blocked, text }));
         let before = std::mem::replace(&mut probes.warnings, found.into_iter().collect());
@@ -367,6 +371,13 @@ impl Observer<'_> {
             let text = format!("{} was probed.", self.draft.cell.name());
             self.draft.effects.push(Effect::Answer(ticket, Ok(CommandReply::from(text))));
         }
+    }
+
+    /// Computes the verdict without the readings of members that have been forgotten since the probe.
+    fn assess_remaining_members(&self, mut evidence: EtcdEvidence) -> Observation {
+        let inventory = self.draft.cell.inventory();
+        evidence.members.retain(|name, _| inventory.member(name.as_str()).is_some());
+        self.assess_evidence(evidence)
     }
 
     /// Computes the verdict, allowing for the members that the open run has taken down.

@@ -164,6 +164,7 @@ impl Cell {
             (ApprovalCause::Silence, silence),
             (ApprovalCause::AlertOrigin, origin),
             (ApprovalCause::Stopped, stop),
+            (ApprovalCause::Discovered, self.reason_to_ask_for_discovered(plan)),
         ])
     }
 

@@ -15,7 +15,7 @@ use crate::{
         },
         verdict::{Quorum, describe_never_started},
     },
-    inventory::{Etcd, Member},
+    inventory::{Etcd, Member, discovery::Origin},
 };
 
 /// The kind of a warning. The values are a label of `quorate_cluster_warnings`.
@@ -202,8 +202,12 @@ fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<I
     let all = read.into_iter().flat_map(|read| read.members.iter()).flat_map(|(name, listed)| {
         let member = inventory.members.iter().find(|member| member.name == *name);
         let url_mismatch = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
-        let is_not_in_inventory = member.is_none() && inventory.discovery.is_none();
-        let unknown = is_not_in_inventory.then(|| uninventoried_member_warning(name, listed, probe));
+        let why_no_host = match member.map(|member| &member.origin) {
+            Some(Origin::Discovered { why_no_host }) => why_no_host.as_deref(),
+            Some(Origin::Listed) => None,
+            None => inventory.discovery.is_none().then_some("it has not been probed"),
+        };
+        let unknown = why_no_host.map(|why| hostless_member_warning(name, listed, why, probe));
         let unstarted = listed.never_started() && !listed.learner;
         let unstarted = unstarted.then(|| {
             format!(
@@ -268,9 +272,10 @@ fn moved_member_warnings(
         .collect()
 }
 
-fn uninventoried_member_warning(
+fn hostless_member_warning(
     name: &MemberName,
     listed: &ListedMember,
+    why_no_host: &str,
     probe: &Observation,
 ) -> String {
     let etcd_name: &str = if listed.name.is_empty() { "unnamed" } else { &listed.name };
@@ -294,13 +299,14 @@ fn uninventoried_member_warning(
         )
     } else {
         format!(
-            "quorate cannot probe the voter until you add it to `etcd.members`. If its machine is permanently off, \
+            "quorate cannot repair the voter until you add it to `etcd.members`. If its machine is permanently off, \
              run `quorate attest {} {name} --gone --despite-data --reason '…'`.",
             probe.evidence.cluster
         )
     };
     format!(
-        "etcd lists a {role} that is not in the inventory: {etcd_name} ({id}), peer URL {name}. {advice}"
+        "etcd lists a {role} that is not in the inventory: {etcd_name} ({id}), peer URL {name}. It has no host, \
+         because {why_no_host}. {advice}"
     )
 }
 

@@ -427,7 +427,7 @@ pub(super) fn has_same_peer_address(listed: &ListedMember, entry: &Member) -> bo
 }
 
 /// Host and port of a URL.
-fn host_and_port(url: &str) -> String {
+pub(crate) fn host_and_port(url: &str) -> String {
     let (_, address) = url.split_once("://").unwrap_or(("", url));
     address.trim_end_matches('/').to_ascii_lowercase()
 }

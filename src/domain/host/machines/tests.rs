@@ -7,6 +7,7 @@ use crate::{
     base::time::Time,
     inventory::{
         Host, Transport,
+        address::NoMachine,
         power::{FenceAgent, INSTANCE_PLACEHOLDER, PowerDriver},
         sample,
     },
@@ -96,6 +97,30 @@ fn unidentified_machine_needs_a_declaration() {
         assert_eq!(plain.trust(reported), MappingTrust::Unidentified);
         assert_eq!(MachinesFixture::new(verified_power()).trust(reported), MappingTrust::Trusted);
     }
+}
+
+#[test]
+fn discovered_member_leads_to_its_only_node() {
+    let mut fixture = MachinesFixture::new(verified_power());
+    fixture.cluster.etcd.members[1].host = "".into();
+    fixture.set_node("n2", Node { addresses: vec!["m2".into()], ..ready_node() });
+    let node_of_m2 = |fixture: &MachinesFixture| {
+        let machines = Machines {
+            cluster: &fixture.cluster,
+            nodes: fixture.nodes.as_ref(),
+            mappings: &fixture.mappings,
+            disruptions: &Disruptions::default(),
+            boot_risks: &BootRisks::new(),
+        };
+        assert!(machines.runs_etcd(machines.place_of("n2")));
+        machines.node_of_member(&"m2".into()).cloned()
+    };
+    assert_eq!(node_of_m2(&fixture), Ok("n2".into()));
+
+    let nodes = &mut fixture.nodes.as_mut().unwrap().nodes;
+    let stale = nodes["n2"].clone();
+    nodes.insert("old".into(), stale);
+    assert_eq!(node_of_m2(&fixture), Err(NoMachine::Ambiguous("n2 and old".into())));
 }
 
 #[test]

@@ -30,7 +30,7 @@ records! {
         verdict: Word(QUORUM_VERDICTS) => (!judgement.is_unknown()).then(|| judgement.quorum.label());
         /// A human-readable explanation of the verdict.
         reason: Str => judgement.reason.as_str();
-        /// The names of the voters. A voter that is not in the inventory is listed by its peer URL.
+        /// The names of the voters. Beside listed members, a voter without a host is named by its peer URL.
         voters: List(&Str) =>
             (!judgement.voters.is_empty()).then(|| list(judgement.voters.iter().map(MemberName::as_str)));
         derived: Inline(derived::ETCD);
@@ -108,7 +108,7 @@ records! {
     MEMBER = fn member_value(state: &MemberState) {
         /// The member ID, in hex.
         id: Str => state.id;
-        /// The member's host. Empty if the member is not in the inventory, or the layout is `endpoints`.
+        /// The member's host. Empty if the member is neither listed nor matched to a host, as with `etcd.endpoints`.
         host: Str => state.host.as_str();
         /// Whether the member is running. False if it is down or unreachable.
         alive: Bool => state.alive;

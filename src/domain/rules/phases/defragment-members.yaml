@@ -5,12 +5,14 @@ steps:
     # Defragmenting writes a new file beside the old one. Check every member before changing the first. Without
     # hosts, only Prometheus may know the free space, and the engine has asked an operator to check it.
     - name: room
+      let:
+        is_on_host[m]: '"host_access" in cluster.etcd.capabilities && etcd.members[m].host != ""'
       foreach:
-        in: 'etcd.following.filter(m, "host_access" in cluster.etcd.capabilities || has(etcd.members[m].disk_free_bytes))'
+        in: 'etcd.following.filter(m, is_on_host[m] || has(etcd.members[m].disk_free_bytes))'
         as: m
         do:
           - name: disk
-            when: '"host_access" in cluster.etcd.capabilities'
+            when: 'is_on_host[m]'
             host.file.free_space: {member: "${m}"}
           - name: disk_enough
             let:

@@ -124,7 +124,7 @@ fn output_type() -> Type {
 async fn choose_survivor(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let ActionContext { cluster, call } = on;
     let order: Vec<MemberName> =
-        cluster.etcd.members.iter().map(|member| member.name.clone()).collect();
+        cluster.etcd.hosted_members().iter().map(|member| member.name.clone()).collect();
     let among = call.args.get("among").unwrap_or(&Value::Null);
     let seen = PreOutageState::from_argument(call.args.get("observed"));
     let mut all = choose::parse_candidates(among, &order)?;

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use quorate_domain::{
     base::id::{EtcdId, MemberName},
     etcd::probe::evidence::ListedMember,
-    inventory::Cluster,
+    inventory::{Cluster, Member},
 };
 
 /// The timeout of one DNS lookup. A probe must finish even if DNS does not answer.
@@ -38,9 +38,7 @@ impl MemberNameResolver {
     /// Discovered members are matched only by peer URL. Theirs comes from the member list, whereas their client URL may
     /// be a load balancer that leads to another member.
     pub(crate) fn new(cluster: &Cluster, mut ids: MemberNamesById) -> Self {
-        if cluster.etcd.discovery.is_some() {
-            ids.clear();
-        }
+        ids.retain(|_, name| cluster.member(name.as_str()).is_some_and(Member::is_listed));
         let peers = cluster.etcd.members.iter();
         let peers = peers.map(|member| (member.name.clone(), member.peer.clone())).collect();
         Self { ids, peers }

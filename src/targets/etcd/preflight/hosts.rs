@@ -106,7 +106,7 @@ pub(crate) enum ToolsError {
 pub(crate) async fn read_cluster_toolsets(cluster: &Cluster) -> Result<Toolsets, ToolsError> {
     // The local machine is asked once, even if it has several host names.
     let mut hosts: BTreeMap<Option<&Transport>, (&HostName, Vec<MemberName>)> = BTreeMap::new();
-    for member in &cluster.etcd.members {
+    for member in cluster.etcd.hosted_members() {
         let way = remote_transport(cluster, &member.host);
         let (_, members) = hosts.entry(way).or_insert_with(|| (&member.host, Vec::new()));
         members.push(member.name.clone());

@@ -352,8 +352,8 @@ async fn probe_member(
     // Each future is boxed, because an enclosing future stores it twice and hundreds of probes wait at once.
     let client = timed_reading(now, Box::pin(connections.status(&member.client, limit)));
     let data = timed_reading(now, Box::pin(host.query_agent(ReadDataState(member.name.clone()))));
-    // A discovered member's peer port is often firewalled, and would delay every full probe by the timeout.
-    let has_only_client = cluster.etcd.discovery.is_some();
+    // The peer port of a member without a host is often firewalled, and would delay every full probe by the timeout.
+    let has_only_client = !member.has_host();
     let (client, peer, metrics, mut process, mut data) =
         if depth == Depth::Shallow || has_only_client {
             let (client, data) = join(client, data).await;
@@ -442,7 +442,7 @@ impl MemberProbeContext<'_> {
     }
 
     async fn query_agent<Q: HostRequest>(self, question: Q) -> Result<Q::Answer, RequestFailure> {
-        if !self.cluster.etcd.has_host_access() {
+        if !self.cluster.etcd.has_host_access() || !self.member.has_host() {
             let detail = "the member has no host that quorate can probe";
             return Err(RequestFailure::new(UnknownReadingCause::NotConfigured, detail));
         }

@@ -112,7 +112,9 @@ async fn read_cluster_voters(
     now: ProbeClock<'_>,
 ) -> Result<QuorumRead, VoterReadError> {
     let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
-    let own = answers.filter(|(_, status)| status.cluster_id == id);
+    let is_listed =
+        |name: &MemberName| cluster.member(name.as_str()).is_some_and(Member::is_listed);
+    let own = answers.filter(|(name, status)| status.cluster_id == id && is_listed(name));
     let ids: MemberNamesById = own.map(|(name, status)| (status.member_id, name.clone())).collect();
     let own = naming.iter().filter(|(_, status)| status.cluster_id == id);
     let mut asked: Vec<_> =

@@ -42,7 +42,7 @@ impl LiveStatefulSet<'_> {
         &self,
         cluster: &Cluster,
     ) -> Result<Vec<String>, Failure> {
-        let mut found = self.spec_obstacles(&cluster.etcd.members);
+        let mut found = self.spec_obstacles(cluster.etcd.hosted_members());
         let (namespace, own) = (&self.named.namespace, &self.named.name);
         let scalers =
             format!("/apis/autoscaling/v2/namespaces/{namespace}/horizontalpodautoscalers");
@@ -57,7 +57,7 @@ impl LiveStatefulSet<'_> {
                 one["metadata"]["name"]
             )
         }));
-        for member in &cluster.etcd.members {
+        for member in cluster.etcd.hosted_members() {
             found.extend(self.terminating_volume_claim(member).await?.map(|claim| {
                 format!(
                     "the PersistentVolumeClaim {claim} was deleted and will disappear as soon as its pod stops. Set \
@@ -174,7 +174,7 @@ pub(crate) async fn read_repair_toolsets(cluster: &Cluster) -> Result<Toolsets, 
     };
     let tools = &cluster.etcd.tools;
     let tools = Toolset { etcd: tool(&tools.etcd), etcdutl: tool(&tools.etcdutl) };
-    Ok(tools.assign_to_members(cluster.etcd.members.iter().map(|member| &member.name)))
+    Ok(tools.assign_to_members(cluster.etcd.hosted_members().iter().map(|member| &member.name)))
 }
 
 /// The preflight checks of a `StatefulSet`. The helper pod is only tested with a dry run.
@@ -186,7 +186,11 @@ pub(crate) async fn run_preflight_checks(cluster: &Cluster) -> Vec<Finding> {
             None if template::bootstraps_new_cluster(set.etcd_container()) => {
                 Err(format!("{EMPTY_CLUSTER_WARNING}. {BLOCK_EMPTY_START_ADVICE}"))
             }
-            None if template::lists_peer_urls(set.etcd_container(), &cluster.etcd.members) => {
+            None if template::lists_peer_urls(
+                set.etcd_container(),
+                cluster.etcd.hosted_members(),
+            ) =>
+            {
                 Err(format!("{EMPTY_VOTERS_WARNING}. {BLOCK_EMPTY_START_ADVICE}"))
             }
             None => {
@@ -209,7 +213,7 @@ pub(crate) async fn run_preflight_checks(cluster: &Cluster) -> Vec<Finding> {
     let fits = fits.await;
     let offered = async {
         let set = LiveStatefulSet::fetch(cluster).await?;
-        let Some(member) = cluster.etcd.members.first() else { return Ok(()) };
+        let Some(member) = cluster.etcd.hosted_members().first() else { return Ok(()) };
         let mut pod = set.helper_pod_manifest(member, &Json::Null, RunId(uuid::Uuid::nil()));
         pod["metadata"]["name"] = "quorate-doctor".into();
         set.server.create(&format!("{}?dryRun=All", set.collection_path("pods")), &pod).await?;

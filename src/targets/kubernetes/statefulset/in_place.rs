@@ -43,7 +43,7 @@ impl LiveStatefulSet<'_> {
         if self.object["spec"]["podManagementPolicy"] == "Parallel" {
             return Ok(None);
         }
-        let members = cluster.etcd.members.iter();
+        let members = cluster.etcd.hosted_members().iter();
         for earlier in members.filter(|one| self.ordinal(one) < self.ordinal(member)) {
             let pod = self.find_object("pods", earlier.name.as_str()).await?.unwrap_or_default();
             let mut conditions = array_items(&pod["status"]["conditions"]);
@@ -130,7 +130,7 @@ async fn let_other_pods_start(
     let set = LiveStatefulSet::fetch(cluster).await?;
     set.set_pod_start_mode(run, PodStartMode::Barred).await?;
     set.wait_until_observed().await?;
-    for other in cluster.etcd.members.iter().filter(|one| one.name != stopped.name) {
+    for other in cluster.etcd.hosted_members().iter().filter(|one| one.name != stopped.name) {
         if set.find_shut_pod(other).await?.is_some() {
             set.delete_pod(other.name.as_str()).await?;
         }

@@ -51,7 +51,7 @@ pub(crate) async fn probe_member_pods(cluster: &Cluster, with_pods: bool) -> Pod
     if cluster.hosting_cluster.is_none() {
         return Vec::new();
     }
-    let (members, limit) = (&cluster.etcd.members, cluster.probe_timeout);
+    let (members, limit) = (cluster.etcd.hosted_members(), cluster.probe_timeout);
     let asked = Box::pin(async {
         let set = &LiveStatefulSet::fetch(cluster).await?;
         let each = members.iter().map(|member| async move {
@@ -86,11 +86,11 @@ pub(crate) async fn merge_pod_readings(
 ) {
     let is_led = |name: &str| members.get(name)?.client.value()?.leader;
     let is_healthy =
-        cluster.etcd.members.iter().all(|member| is_led(member.name.as_str()).is_some());
+        cluster.etcd.hosted_members().iter().all(|member| is_led(member.name.as_str()).is_some());
     let is_asked = !is_healthy && pods.iter().any(|(process, _)| process.is_some());
     let listed = async { if is_asked { Box::pin(list_volume_names(cluster)).await } else { None } };
     let attached = tokio::time::timeout(cluster.probe_timeout, listed).await.ok().flatten();
-    for (member, (process, mut data)) in cluster.etcd.members.iter().zip(pods) {
+    for (member, (process, mut data)) in cluster.etcd.hosted_members().iter().zip(pods) {
         let Some(readings) = members.get_mut(&member.name) else { continue };
         if let ReadingValue::Known(data) = &mut data {
             data.attached_file_systems.clone_from(&attached);

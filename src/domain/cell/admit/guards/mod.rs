@@ -307,6 +307,7 @@ pub(in crate::cell) fn playbook_guards(
         guard_inputs.approver_decides && guard_inputs.destroys == DestructionLevel::Member;
     let damaged = if may_replace_damaged { cell.damaged_members() } else { BTreeMap::new() };
     guards.push(permanence_guard(probe, guard_inputs, &damaged));
+    guards.extend(cell.unfenceable_voter_guard(probe.filter(|_| destroys_data)));
     if destroys_data && !guard_inputs.approver_decides {
         guards.extend(cell.unverifiable_rebuild_risks(probe).map(Guard::UncheckableRisk));
         guards.extend(loss_budget_guard(cell, guard_inputs, probe));

@@ -87,14 +87,14 @@ impl Cell {
         if has_pods { "etcd-rejoin-pod" } else { "etcd-rejoin-member" }
     }
 
-    /// A voter with no host in the inventory may be about to be replaced. An inventory member that etcd does not list
+    /// An absent voter without a host may be about to be replaced. An inventory member that etcd does not list
     /// may then be its replacement, and not a member that was removed.
     fn reported_removals<'a>(
         &'a self,
         judgement: &'a Judgement,
     ) -> impl Iterator<Item = RemovedMember<'a>> {
-        let has_voter_without_host =
-            judgement.members.values().any(|one| one.voter && one.host.as_str().is_empty());
+        let mut absent = judgement.members.values().filter(|one| one.alive != Some(true));
+        let has_voter_without_host = absent.any(|one| one.voter && one.host.as_str().is_empty());
         self.removals(judgement).filter(move |one| one.by.is_some() || !has_voter_without_host)
     }
 

@@ -11,7 +11,7 @@ use crate::{
         id::{MemberName, RunId},
         text,
     },
-    cell::Cell,
+    cell::{Cell, admit::guard::Guard},
     etcd::{
         health::warnings::WarningKind,
         probe::{
@@ -81,6 +81,24 @@ impl Cell {
             has_process_reading || is_down_without_data
         });
         !is_observed && listed.is_some_and(|listed| !listed.never_started())
+    }
+
+    /// Holds back a rebuild while a voter runs that has no host, unlike the listed members. It may have the newest data,
+    /// and quorate can neither read nor fence it.
+    pub(super) fn unfenceable_voter_guard(&self, probe: Option<&Observation>) -> Option<Guard> {
+        let members = probe?.judgement.members.iter();
+        let running = members.filter(|(_, state)| {
+            state.voter && state.alive == Some(true) && state.host.as_str().is_empty()
+        });
+        let describe = |(name, _): (&MemberName, _)| {
+            format!(
+                "{name}: it runs, but has no host on which quorate could read or fence it; add it to `etcd.members`, \
+                 or stop it"
+            )
+        };
+        let may_return: Vec<String> = running.map(describe).collect();
+        let has_hosts = !self.inventory().etcd.hosted_members().is_empty();
+        (has_hosts && !may_return.is_empty()).then_some(Guard::Permanence { may_return })
     }
 
     /// The risks of a rebuild that quorate cannot check and an operator must review. `None` if there are none.
@@ -207,6 +225,9 @@ fn last_readings_summary(probe: Option<&Observation>, name: &MemberName) -> Stri
         return format!("{name} (not in the inventory, so it is not probed)");
     };
     let port = readings.client.cause().map_or("answers", UnknownReadingCause::label);
+    if readings.host.as_str().is_empty() {
+        return format!("{name} (client port: {port}; it has no host)");
+    }
     let process = match &readings.process.answer {
         ReadingValue::Unknown { detail, .. } if !detail.is_empty() => detail,
         ReadingValue::Unknown { cause, .. } => cause.label(),

@@ -46,7 +46,8 @@ impl DefragmentationRisks {
         let is_rung_auto = decision.mode == Mode::Auto
             && matches!(decision.by, Decider::Rung(_) | Decider::Override(_));
         Self {
-            is_space_unknown: !(cluster.etcd.has_host_access() || (is_full && is_rung_auto)),
+            is_space_unknown: !(cluster.etcd.has_access_to_all_hosts()
+                || (is_full && is_rung_auto)),
             has_few_voters: !is_full && voters.is_some_and(|count| count < 3),
         }
     }

@@ -46,13 +46,15 @@ pub(crate) fn action() -> Action {
 }
 
 async fn diagnose_etcd(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    if on.cluster.etcd.discovery.is_some() {
+    let mut cluster = on.cluster.clone();
+    cluster.etcd.members.retain(Member::has_host);
+    if cluster.etcd.members.is_empty() {
         let output = [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
         return Ok(CallSuccess::new(output, false));
     }
-    let asked = on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
+    let asked = cluster.etcd.members.iter().map(|member| run_host_checks(&cluster, member));
     let reports: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
-    let found = diagnose(on.cluster, &reports, now());
+    let found = diagnose(&cluster, &reports, now());
     let causes = found.causes.into_iter().map(Value::str).collect();
     let output = [("causes", Value::list(causes)), ("page", Value::str(found.full_report))];
     Ok(CallSuccess::new(output, false))

@@ -134,8 +134,12 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     }
     let around = on.call.text("around").and_then(|name| on.cluster.member(name));
     let middle = around.map(|member| set.ordinal(member));
-    let others =
-        on.cluster.etcd.members.iter().filter(|member| Some(set.ordinal(member)) != middle);
+    let others = on
+        .cluster
+        .etcd
+        .hosted_members()
+        .iter()
+        .filter(|member| Some(set.ordinal(member)) != middle);
     let mut others: Vec<_> = others.collect();
     others.sort_by_key(|member| set.ordinal(member).abs_diff(middle.unwrap_or(0)));
     let mut names: Vec<&str> = others.iter().map(|member| member.name.as_str()).collect();
@@ -186,7 +190,9 @@ async fn release_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         gitops::resume(on, earlier).await?;
         set.resume_druid(earlier).await?;
     }
-    set.release_hold(on.call.run, on.cluster.etcd.members.len()).await.map(done_without_output)
+    set.release_hold(on.call.run, on.cluster.etcd.hosted_members().len())
+        .await
+        .map(done_without_output)
 }
 
 async fn close_member_volumes(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
