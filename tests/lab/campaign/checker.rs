@@ -81,7 +81,7 @@ pub(super) struct ServingMember {
 /// The events of one seed, and the state at its end.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The number of members in the inventory. Each has acknowledged a write before the first fault.
+    /// The number of members that the cluster must end with. Each has acknowledged a write before the first fault.
     pub(super) size: u8,
     pub(super) writes: Vec<AcknowledgedWrite>,
     pub(super) wipes: Vec<Wipe>,

@@ -57,18 +57,33 @@ impl Deployment {
             Some(_) => setup.set("/clusters/0/triggers", json!(["alerts", "probes"])),
             None => setup,
         };
+        let listed = plan.size - u8::from(plan.unlisted_host().is_some());
+        let members = etcd.members().iter().take(listed.into()).map(|it| {
+            json!({"name": it.name, "client": it.client, "peer": it.peer, "metrics": it.metrics, "host": it.host})
+        });
+        let setup = setup.set("/clusters/0/etcd/members", members.collect());
         let quorate = match database {
             Some(database) => start_leader(with_database(setup, database)),
             None => setup.start(),
         };
         await_healthy_at_revision(&quorate, 1);
-        eventually(GENEROUS_TIMEOUT, "quorate has seen every member in Prometheus", || {
-            let view = cluster_view(&quorate);
-            let readings = items(&view["members"]).iter().flat_map(|it| items(&it["readings"]));
-            let scraped = readings.filter(|it| it["vantage"] == "prometheus" && it["value"] == "1");
-            scraped.count() == etcd.members().len()
+        let deployment = Self { quorate, restart_at: None, pager, prometheus };
+        deployment.await_voters(listed);
+        deployment
+    }
+
+    /// Waits until quorate has seen `count` voters, each on its host and in Prometheus.
+    pub(super) fn await_voters(&self, count: u8) {
+        let is_seen = |member: &Value| {
+            let is_scraped = |it: &Value| it["vantage"] == "prometheus" && it["value"] == "1";
+            member["host"] != "" && items(&member["readings"]).iter().any(is_scraped)
+        };
+        // A probe of a healthy cluster asks the hosts and Prometheus once a minute.
+        eventually(GENEROUS_TIMEOUT, &format!("quorate has seen {count} voters"), || {
+            let view = cluster_view(&self.quorate);
+            let voters = || items(&view["members"]).iter().filter(|it| it["role"] == "voter");
+            voters().count() == usize::from(count) && voters().all(is_seen)
         });
-        Self { quorate, restart_at: None, pager, prometheus }
     }
 
     pub(super) fn stop_monitoring(&mut self) {

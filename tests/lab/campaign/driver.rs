@@ -15,7 +15,7 @@ use super::{
     faults::FaultInjector,
     log_event, now_millis,
     operator::Operator,
-    plan::{Action, Plan, Step, Trigger},
+    plan::{Action, MemberChange, Plan, Step, Trigger},
 };
 use crate::{
     harness::{GENEROUS_TIMEOUT, LabEtcd, eventually, eventually_some},
@@ -53,6 +53,8 @@ pub(super) struct Driver<'a> {
     server: &'a mut Deployment,
     clients: &'a Clients,
     faults: FaultInjector<'a>,
+    /// The number of members that should serve.
+    size: u8,
     operator: Operator,
     next_operator_round: Instant,
     /// The runs, as quorate last listed them.
@@ -72,6 +74,7 @@ impl<'a> Driver<'a> {
             etcd,
             server,
             clients,
+            size: 0,
             faults,
             operator: Operator::default(),
             next_operator_round: Instant::now(),
@@ -83,19 +86,40 @@ impl<'a> Driver<'a> {
 
     /// Returns the history, and the name of the outcome.
     pub(super) fn run(mut self, plan: &Plan) -> (History, &'static str) {
-        eventually(GENEROUS_TIMEOUT, "every member accepts writes", || self.are_all_serving());
+        self.change_members(plan);
         let missed = self.perform_steps(plan);
         self.hold_and_lift_faults(plan.hold);
         let should_repeat = |it: &Self| !missed.is_empty() && it.is_rebuild_past_return();
-        let is_interrupted = self.await_recovery(plan.size, should_repeat);
+        let is_interrupted = self.await_recovery(self.size, should_repeat);
         if is_interrupted {
             self.repeat_faults(&missed);
             self.hold_and_lift_faults(plan.hold);
-            self.await_recovery(plan.size, |_| false);
+            self.await_recovery(self.size, |_| false);
         }
-        let history = self.read_history(plan.size);
+        let history = self.read_history(plan.final_size());
         let outcome = self.outcome(&history);
         (history, outcome)
+    }
+
+    /// Makes the plan's changes of the members. Before and after each, every member must accept writes.
+    fn change_members(&mut self, plan: &Plan) {
+        self.size = plan.size - u8::from(plan.unlisted_host().is_some());
+        eventually(GENEROUS_TIMEOUT, "every member accepts writes", || self.are_all_serving());
+        for change in plan.member_changes {
+            log_event(format!("by hand: {change:?} m{}", plan.size));
+            match change {
+                MemberChange::Add => {
+                    self.faults.add_member(self.etcd, plan.size);
+                    self.size += 1;
+                }
+                MemberChange::Remove => {
+                    self.faults.remove_member(self.etcd, plan.size);
+                    self.size -= 1;
+                }
+            }
+            self.server.await_voters(self.size);
+            eventually(GENEROUS_TIMEOUT, "every member accepts writes", || self.are_all_serving());
+        }
     }
 
     /// Performs every step in order, and returns the faults that were not triggered.
@@ -197,8 +221,12 @@ impl<'a> Driver<'a> {
     fn read_history(&self, size: u8) -> History {
         // The clients still write, so take their writes before the keys that must include them.
         let events = self.events(size);
-        let serving: BTreeMap<u8, ServingMember> =
-            (1..=size).filter_map(|host| Some((host, self.read_member(host)?))).collect();
+        let serving: BTreeMap<u8, ServingMember> = self
+            .faults
+            .all_hosts()
+            .into_iter()
+            .filter_map(|host| Some((host, self.read_member(host)?)))
+            .collect();
         let listed = serving.keys().find_map(|host| self.etcd.member_list(&format!("m{host}")));
         let list = |path: &str| eventually_some(GENEROUS_TIMEOUT, path, || self.server.list(path));
         History {
@@ -253,7 +281,7 @@ impl<'a> Driver<'a> {
 
     fn are_all_serving(&self) -> bool {
         let serving = self.clients.members_written_since(now_millis() - SERVING_MILLIS);
-        serving.len() == self.etcd.members().len()
+        serving.len() == usize::from(self.size)
     }
 
     fn looks_healthy(&self) -> bool {

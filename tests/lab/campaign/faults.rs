@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::{checker::Wipe, now_millis};
-use crate::harness::{GENEROUS_TIMEOUT, LabEtcd, Machines, eventually};
+use crate::{
+    harness::{GENEROUS_TIMEOUT, LabEtcd, Machines, eventually},
+    membership::replacement::etcdctl_member,
+};
 
 /// The link that starts etcd at boot.
 const BOOT_LINK: &str = "/etc/systemd/system/multi-user.target.wants/etcd.service";
@@ -72,6 +75,28 @@ impl<'m> FaultInjector<'m> {
                 Command::new("find").arg(data).args(["-mindepth", "1", "-delete"]).status();
             assert!(status.unwrap().success(), "cannot wipe h{host}");
         }
+        self.wipes.push(Wipe { member: host, at: now_millis() });
+    }
+
+    /// Takes a member out of the new cluster without a trace, so that `add_member` can add it later.
+    pub(super) fn withhold_member(&self, etcd: &LabEtcd, host: u8) {
+        remove_from_cluster(etcd, host);
+        let data = self.data_dir.display();
+        self.run_if_on(host, &format!("systemctl stop etcd; find {data} -mindepth 1 -delete"));
+    }
+
+    /// Adds a voter with etcdctl, and starts it.
+    pub(super) fn add_member(&self, etcd: &LabEtcd, host: u8) {
+        let name = format!("m{host}");
+        etcdctl_member(etcd, &["add", &name, &format!("--peer-urls={}", etcd.member(&name).peer)]);
+        let join = "echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd";
+        self.run_if_on(host, &format!("{join} && systemctl start etcd"));
+    }
+
+    /// Removes a member with etcdctl. Its data stays on its disk, but the cluster can no more use it than after a wipe.
+    pub(super) fn remove_member(&mut self, etcd: &LabEtcd, host: u8) {
+        remove_from_cluster(etcd, host);
+        self.run_if_on(host, "systemctl stop etcd");
         self.wipes.push(Wipe { member: host, at: now_millis() });
     }
 
@@ -143,4 +168,9 @@ impl<'m> FaultInjector<'m> {
             });
         }
     }
+}
+
+fn remove_from_cluster(etcd: &LabEtcd, host: u8) {
+    let id = etcd.status(&format!("m{host}")).unwrap().id;
+    etcdctl_member(etcd, &["remove", &format!("{id:x}")]);
 }

@@ -35,6 +35,9 @@ fn run_plan(test: &str, plan: &Plan) {
             .by_systemd(EtcdInstallKind::Debian, &machines)
             .start();
         let faults = FaultInjector::new(&machines, &etcd);
+        if let Some(host) = plan.unlisted_host() {
+            faults.withhold_member(&etcd, host);
+        }
         let database = (plan.store == Store::Postgres).then(TestPostgres::start);
         let mut deployment = Deployment::start(plan, &etcd, &machines, database.as_ref());
         let (history, outcome) = Clients::write_during(hosts, &etcd, |clients| {

@@ -76,6 +76,15 @@ pub(super) enum Action {
     Heal,
 }
 
+/// A change of the members that someone makes with etcdctl, without editing the inventory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemberChange {
+    /// Adds and starts the member of the last host, which the inventory does not list.
+    Add,
+    /// Removes the member of the last host.
+    Remove,
+}
+
 /// The condition that a step waits for before its delay begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trigger {
@@ -98,9 +107,11 @@ pub(super) struct Step {
 /// Everything that a seed chooses.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// The number of members.
+    /// The number of hosts. Each has a member, apart from `member_changes`.
     pub(super) size: u8,
     pub(super) store: Store,
+    /// The changes that precede the steps.
+    pub(super) member_changes: &'static [MemberChange],
     pub(super) steps: Vec<Step>,
     /// How long the faults remain after the last step.
     pub(super) hold: Duration,
@@ -114,7 +125,15 @@ impl Plan {
         let size = pick(rng, &[3, 5]);
         let store = pick(rng, &[Store::Embedded, Store::Postgres]);
         let hold = Duration::from_secs(5 + rng.below(20));
-        let mut plan = Self { size, store, steps: Vec::new(), hold, monitoring_stop: None };
+        // This takes no draw, and spares the seeds that are kept for an earlier failure.
+        let member_changes: &[MemberChange] = match seed % 9 {
+            0 | 1 => &[MemberChange::Add],
+            2 => &[MemberChange::Remove],
+            4 => &[MemberChange::Add, MemberChange::Remove],
+            _ => &[],
+        };
+        let steps = Vec::new();
+        let mut plan = Self { size, store, member_changes, steps, hold, monitoring_stop: None };
         plan.add_outage(rng);
         for _ in 0..pick(rng, &[2, 3, 4]) {
             plan.add_follow_up(rng);
@@ -122,6 +141,16 @@ impl Plan {
         let indices: Vec<usize> = (0..plan.steps.len()).collect();
         plan.monitoring_stop = (seed % 2 == 1).then(|| pick(rng, &indices));
         plan
+    }
+
+    /// The host whose member the inventory does not list, and that joins only once quorate runs.
+    pub(super) fn unlisted_host(&self) -> Option<u8> {
+        self.member_changes.contains(&MemberChange::Add).then_some(self.size)
+    }
+
+    /// The number of members that the cluster must end with.
+    pub(super) fn final_size(&self) -> u8 {
+        self.size - u8::from(self.member_changes.contains(&MemberChange::Remove))
     }
 
     /// The same faults, with a Prometheus that keeps running and alerts as the only trigger.
@@ -202,6 +231,9 @@ impl fmt::Display for Step {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} members, store {:?}", self.size, self.store)?;
+        for change in self.member_changes {
+            writeln!(f, "  by hand: {change:?} m{}", self.size)?;
+        }
         for (index, step) in self.steps.iter().enumerate() {
             if self.monitoring_stop == Some(index) {
                 writeln!(f, "  stop Prometheus")?;
@@ -236,6 +268,10 @@ fn campaign_covers_every_choice() {
                 plans.iter().filter(|plan| (plan.size, plan.store) == (size, store)).count();
             assert!(count >= 15, "{count} plans have {size} members and the store {store:?}");
         }
+    }
+    let (add, remove) = (MemberChange::Add, MemberChange::Remove);
+    for changes in [&[add][..], &[remove], &[add, remove]] {
+        assert!(plans[..30].iter().any(|plan| plan.member_changes == changes), "{changes:?}");
     }
     let blackouts: Vec<usize> = plans.iter().filter_map(|plan| plan.monitoring_stop).collect();
     assert_eq!(blackouts.len(), plans.len() / 2);
