@@ -3,18 +3,18 @@
 //! A node's taints are one list that does not record who added them. The list is replaced only if the node has not
 //! changed since it was read. An annotation records which taints quorate added, and only those are removed.
 
-use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
-use tokio::{net::TcpStream, time::timeout};
 
 use super::subject::{
     FetchedObject, arg_or_placeholder, format_kubectl_command, node_arg, owner_annotation_value,
     parse_owner_annotation, uid_arg,
 };
-use crate::dispatch::action::{
-    Action, ActionContext, done_without_output, optional_arg, required_arg,
+use crate::{
+    dispatch::action::{Action, ActionContext, done_without_output, optional_arg, required_arg},
+    net::liveness,
 };
 use quorate_domain::{
     host::machines::OUT_OF_SERVICE_TAINT,
@@ -30,8 +30,6 @@ use quorate_domain::{
 
 /// The annotation that records which run added each taint, as the JSON `{"KEY:EFFECT": "RUN"}`.
 const TAINTED_BY_ANNOTATION: &str = "quorate.dev/tainted-by";
-/// The ports of sshd and the kubelet, which a firewall is the most likely to allow.
-const LIVENESS_PORTS: [u16; 2] = [22, 10250];
 /// The most node addresses to test, because a kubelet can report any number.
 const ADDRESSES_MAX: usize = 8;
 /// The connect timeout, enough for three attempts by the kernel.
@@ -204,8 +202,8 @@ fn is_shut_down(node: &Json) -> bool {
     taints(node).iter().any(|taint| taint["key"] == CLOUD_SHUTDOWN_TAINT)
 }
 
-/// A node address that accepts or refuses a connection. Either shows a running kernel, even without any service. `None`
-/// if the cloud reports the machine as off, because the address may then belong to another.
+/// A node address at which something responds. `None` if the cloud reports the machine as off, because the address may
+/// then belong to another.
 pub(in crate::kubernetes) async fn find_responding_address(node: &Json) -> Option<IpAddr> {
     if is_shut_down(node) {
         return None;
@@ -214,15 +212,12 @@ pub(in crate::kubernetes) async fn find_responding_address(node: &Json) -> Optio
     let own = addresses.filter(|entry| entry["type"] == "InternalIP");
     let own: Vec<IpAddr> =
         own.filter_map(|entry| entry["address"].as_str()?.parse().ok()).collect();
-    let tries =
-        own.into_iter().take(ADDRESSES_MAX).flat_map(|own| LIVENESS_PORTS.map(|port| (own, port)));
-    let tries: Vec<_> = tries.map(address_if_responding).collect();
+    let tries: Vec<_> = own.into_iter().take(ADDRESSES_MAX).map(address_if_responding).collect();
     join_all(tries).await.into_iter().flatten().next()
 }
 
-async fn address_if_responding((address, port): (IpAddr, u16)) -> Option<IpAddr> {
-    let refusal = timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await.ok()?.err();
-    refusal.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused).then_some(address)
+async fn address_if_responding(address: IpAddr) -> Option<IpAddr> {
+    liveness::responds(&address.to_string(), CONNECT_TIMEOUT).await.then_some(address)
 }
 
 pub(in crate::kubernetes::actions) fn untaint_node_action() -> Action {
