@@ -40,7 +40,11 @@ use super::{
 };
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    cell::{Cell, effect::Effect, input::Input},
+    cell::{
+        Cell,
+        effect::{Effect, PendingAttestation},
+        input::Input,
+    },
     inventory::Cluster,
 };
 use quorate_store::{Append, Batch, Committed, NewEntry, ObservedRow, Store, StreamName};
@@ -511,7 +515,9 @@ impl Engine {
     ) {
         let Err(error) = result else { return };
         for input in inputs {
-            if let Input::OperatorCommand(ticket, _) = input {
+            if let Input::OperatorCommand(ticket, _)
+            | Input::AddressProbed(PendingAttestation { ticket, .. }, _) = input
+            {
                 let store = CommandError::Store(error.to_string());
                 self.pending_replies.send_reply(*ticket, Err(store));
             }

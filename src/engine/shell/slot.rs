@@ -127,7 +127,7 @@ impl CellSlot {
     pub(super) fn requeue_inputs(&mut self, inputs: Vec<Input>) {
         for input in inputs.into_iter().rev() {
             match input {
-                Input::OperatorCommand(..) | Input::Wake => {}
+                Input::OperatorCommand(..) | Input::AddressProbed(..) | Input::Wake => {}
                 // Discard probe results, which become stale while the store is failing.
                 Input::EtcdProbed(_) => {
                     self.inbox.push_front(Input::EtcdProbeFailed(PROBE_NOT_STORED_REASON.into()));

@@ -16,7 +16,7 @@ use quorate_domain::{
     rules::{action::ErrorKind, expr::Value},
     run::{event::Outcome, state::Run},
 };
-use quorate_engine::commands::OperatorCommand;
+use quorate_engine::commands::{CommandError, OperatorCommand};
 use quorate_sim::{
     FaultTiming, SimulatedControllerState, SimulatedMachineState, SimulatedNodeState,
 };
@@ -150,6 +150,19 @@ async fn attestation_is_refused_while_the_address_responds() {
     bed.target.set_responding_address("n4", None);
     attest_off(&bed, "n4").await.unwrap();
     wait_for_run(&bed, "node-release", has_succeeded).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn attestation_that_cannot_be_stored_has_no_effect() {
+    let bed = start(cluster(6), Mode::Auto).await;
+    bed.target.set_machine_state("n4", SimulatedMachineState::Off);
+    let release = wait_for_request(&bed, "node-release").await;
+    bed.store.fail_next(u32::MAX);
+    let reply = tokio::time::timeout(Duration::from_mins(1), attest_off(&bed, "n4")).await;
+    assert!(matches!(reply, Ok(Err(CommandError::Store(_)))));
+    bed.store.fail_next(0);
+    bed.advance_secs(60).await;
+    assert!(cell(&bed).state.runs[&release.id].is_awaiting_approval());
 }
 
 /// Approves the fence of `n4`, and waits until it has failed because the node could not be cordoned.
