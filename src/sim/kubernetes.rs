@@ -97,11 +97,24 @@ pub(super) struct SimKubernetes {
     pub(super) shared_pause: BTreeSet<RunId>,
     /// Since when the API server has been seen continuously ready.
     up_since: Option<Time>,
+    /// When it was last probed, by quorate's clock.
+    probed_at: Option<Time>,
     /// The number of active node watches.
     pub(super) following: usize,
 }
 
 impl SimKubernetes {
+    /// Keeps the age of each state if quorate's clock was set back, because a real node controller has its own clock.
+    fn follow_clock(&mut self, now: Time) {
+        let step = self.probed_at.replace(now).map_or(Duration::ZERO, |last| last.since(now));
+        if step > NODE_MONITOR_GRACE {
+            self.up_since = self.up_since.map(|at| at.before(step));
+            for kubelet in self.nodes.values_mut() {
+                kubelet.since = kubelet.since.map(|at| at.before(step));
+            }
+        }
+    }
+
     /// The node as the API server reports it.
     fn reported_node(&self, name: &NodeName, kubelet: &SimNode, now: Time) -> Node {
         let since = kubelet.since.max(self.up_since).unwrap_or(now);
@@ -169,6 +182,7 @@ pub(super) fn probe_api_and_nodes(
     leases: bool,
     now: Time,
 ) -> (ApiServerEvidence, NodesEvidence) {
+    kubernetes.follow_clock(now);
     let hangs = kubernetes.api == SimulatedApiState::Hangs;
     let fails = kubernetes.api == SimulatedApiState::Fails;
     let is_up = has_etcd && !hangs && !fails && kubernetes.services.has_running_api_server();

@@ -7,9 +7,22 @@ use super::{
     rbac::{await_node_verdict, is_node_unmarked, propose_manual_run, role_without_verb},
 };
 use crate::{
-    harness::{HostNamespaces, LabEtcdBuilder, LabKubernetes},
-    steps::{CLUSTER, await_run, cli_stdout},
+    harness::{
+        GENEROUS_TIMEOUT, HostNamespaces, LabEtcdBuilder, LabKubernetes, LabQuorate, eventually,
+    },
+    steps::{CLUSTER, await_run, cli_stdout, cluster_view},
 };
+
+/// A stale lease can make a node unreachable before the node controller has marked it, which an attestation needs.
+#[track_caller]
+fn await_marked_unreachable(quorate: &LabQuorate, node: &str) {
+    eventually(GENEROUS_TIMEOUT, &format!("{node} is marked as unreachable"), || {
+        let view = cluster_view(quorate)["nodes"][node].take();
+        let mut conditions = view["conditions"].as_array().into_iter().flatten();
+        view["verdict"] == "unreachable"
+            && conditions.any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
+    });
+}
 
 #[test]
 #[ignore = "tier: full"]
@@ -29,7 +42,7 @@ fn attested_node_is_released_with_its_role() {
     assert_ne!(quorate.cli(&attest).code, 0, "the node still answers");
 
     kubernetes.set_kubelet_running("n4", false);
-    await_node_verdict(&quorate, "n4", "unreachable");
+    await_marked_unreachable(&quorate, "n4");
     let release = || {
         let request = propose_manual_run(&quorate, &["node-release", "--set=node=n4"]);
         assert_eq!(request["state"], "awaiting_approval", "{request:#}");
@@ -60,7 +73,7 @@ fn partitioned_node_is_refused_at_once() {
         let quorate = managed_cluster_setup(&etcd, &section).start();
         await_node_verdict(&quorate, "n3", "ready");
         kubernetes.set_kubelet_running("n3", false);
-        await_node_verdict(&quorate, "n3", "unreachable");
+        await_marked_unreachable(&quorate, "n3");
         let attest_at = |address: &str| {
             let addresses = json!([{"type": "InternalIP", "address": address}]);
             kubernetes
