@@ -105,6 +105,33 @@ fn voter_without_host_holds_back_rebuild() {
     eventually(GENEROUS_TIMEOUT, "m4 is forgotten", || members(&quorate).len() == 3);
 }
 
+/// While quorum is lost, the entry of `m3` leads to another cluster for a time. Its members must not stay behind.
+#[test]
+#[ignore = "tier: full"]
+fn other_cluster_is_not_discovered() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let other = LabEtcdBuilder::with_members(3).start();
+    let mut quorate = start_listing(&etcd, long_grace_setup(&etcd), 3);
+    let point_m3_at = |quorate: &mut LabQuorate, cluster: &LabEtcd| {
+        quorate.edit_config(|config| {
+            config["clusters"][0]["etcd"]["members"][2]["client"] =
+                json!(cluster.member("m3").client);
+        });
+        quorate.sighup_and_await_log("the configuration was reloaded");
+    };
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    await_verdict(&quorate, "lost");
+    point_m3_at(&mut quorate, &other);
+    eventually(GENEROUS_TIMEOUT, "the other cluster is seen", || {
+        cluster_view(&quorate).to_string().contains("another member is responding")
+    });
+    point_m3_at(&mut quorate, &etcd);
+    await_member(&quorate, "m3", "state", "alive");
+    await_verdict(&quorate, "lost");
+    assert_eq!(members(&quorate).len(), 3);
+}
+
 /// The only survivor is not listed, and quorate restarts while quorum is lost.
 #[test]
 #[ignore = "tier: full"]

@@ -54,6 +54,14 @@ impl Cell {
                 .is_some_and(|run| run.removes_only_to_rejoin() && !run.has_added_member(member))
     }
 
+    /// Whether a listed member's address has led the probe to a cluster other than the known one. Its members would
+    /// still be probed once that address is corrected, and their quorum would hide the loss of this cluster's.
+    fn lists_other_cluster(&self, evidence: &EtcdEvidence) -> bool {
+        let reads = evidence.quorum_read.as_ref().zip(self.probes.last_known.as_deref());
+        self.setup.cluster.etcd.discovery.is_none()
+            && reads.is_some_and(|(read, known)| read.cluster_id != known.quorum_read.cluster_id)
+    }
+
     /// Warns of each member without a host whose address several nodes have.
     pub(super) fn ambiguous_node_warnings(&self) -> Vec<Warning> {
         let members = self.inventory().etcd.members.iter().filter(|member| !member.has_host());
@@ -99,7 +107,10 @@ impl CellDraft {
         // A run's probe may have begun before a reload changed the endpoints.
         let is_current =
             found.endpoints == self.cell.setup.cluster.etcd.discovery_settings().endpoints;
-        if is_current && *found != *self.cell.state.discovered {
+        if is_current
+            && !self.cell.lists_other_cluster(evidence)
+            && *found != *self.cell.state.discovered
+        {
             self.record_members(found.clone());
         }
     }
