@@ -156,7 +156,10 @@ impl Cell {
         else {
             return Vec::new();
         };
-        let names = self.inventory().etcd.members.iter().map(|member| &member.name);
+        // Beside listed members, a discovered learner is left to whoever added it.
+        let etcd = &self.inventory().etcd;
+        let expected = etcd.members.iter().filter(|one| one.has_host() || etcd.discovery.is_some());
+        let names = expected.map(|member| &member.name);
         names.filter(|name| !probe.judgement.voters.contains(name)).collect()
     }
 
