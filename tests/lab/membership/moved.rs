@@ -349,8 +349,8 @@ fn rejoin_never_stops_another_cluster() {
     assert_eq!((member_pids(&theirs), theirs.count_keys("m1", "theirs")), (running, Some(5)));
 }
 
-/// `m3` is moved in the inventory and attested as lost, but its old process returns before the approval. Probes cover
-/// only the new location, so the run must notice this just before it removes the old member, and fail.
+/// `m3` is moved in the inventory and attested as lost, but its old process returns before the approval. Probes still
+/// cover the old location, so they must end the attestation, and a late approval must remove nothing.
 /// Covers requirements E23, E25 (tests/README.md).
 #[test]
 #[ignore = "tier: all"]
@@ -369,10 +369,13 @@ fn live_old_member_voids_attestation() {
     send_members_down_alert(&quorate);
     let asked = await_run(&quorate, &["awaiting_approval"]);
     etcd.start("m3");
-    eventually(GENEROUS_TIMEOUT, "it is back", || etcd.put("m3", "is", "back").is_ok());
-    crate::kubernetes::rbac::approve(&quorate, &asked);
+    await_verdict(&quorate, "healthy");
+    // This is refused if the request has already ended with its incident.
+    quorate.cli(&["approve", asked["id"].as_str().unwrap(), "--reason", "go on"]);
     let run = await_run(&quorate, &["failed", "cancelled"]);
-    assert!(run["failure"].to_string().contains("is following the leader again"), "{run:#}");
+    assert!(run["past_return"].is_null(), "{run:#}");
+    let listed = etcd.member_list("m1").unwrap();
+    assert!(listed.len() == 3 && listed.iter().any(|one| one.peers.contains(url)), "{listed:?}");
     let revoked = quorate.cli(&["attest", CLUSTER, url, "--revoke", "--reason", "it is back"]);
     assert!(revoked.stderr.contains("attestation for member"), "{}", revoked.stderr);
 }

@@ -91,8 +91,8 @@ impl RunExecutor<'_> {
         self.record_run_event(id, RunEvent::StepFailed { step, failure, last: true });
     }
 
-    /// Revokes a member's attestation if the step that removes it from etcd finds it alive. Probes would not notice
-    /// this for a member outside the inventory.
+    /// Revokes a member's attestation if the step that removes it from etcd finds it alive. Probes may not have
+    /// noticed that yet.
     fn end_attestation_of_live_member(&mut self, run: RunId, step: &Path, why: &str) {
         let Some((traits, call)) = self.stored_call(run, &CallSite::Step(step.clone())) else {
             return;
