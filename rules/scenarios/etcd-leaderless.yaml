@@ -156,7 +156,10 @@ spec:
     - {at: 2m, approve: true}
   expect:
     - {at: 1m50s, run: awaiting_approval, playbook: etcd-restart-majority}
-    - {by: 3m, run: succeeded, playbook: etcd-restart-majority, steps: [kill, start]}
+    - by: 3m
+      playbook: etcd-restart-majority
+      run: succeeded
+      steps: [unit, not_masked, enough, ask, state, kill, start, restarted, quorum, following]
     - {at: 3m, state: {etcd.verdict: healthy}}
 ---
 apiVersion: quorate/v1

@@ -19,8 +19,8 @@ spec:
       steps: [evidence, claim, lies, state, goes_on, log, snapshot, saved, choose, disk, unit, ask, fence_mask,
               fence_kill, fence_stop, fence_data, hold, stop, copy, restore, swap_out, swap_in, start, single, loss,
               writable, stray, found, empty_data, has_quorum, mounted, add, listed, args, unmask, start_learner,
-              caught_up, source_lives, source_runs, runs, promote, votes, not_lost, runs_again, settled, not_lost_again,
-              compare, still_writable]
+              caught_up, source_lives, source_runs, runs, promote, votes, not_lost, runs_again, settled, connected,
+              joiners_serve, not_lost_again, compare, still_writable]
 ---
 apiVersion: quorate/v1
 kind: Scenario
@@ -171,6 +171,24 @@ spec:
       playbook: etcd-start-members
       run: succeeded
       steps: [joined, stayed_up]
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: failed-start-opens-a-copy
+  description: If a member does not start, a copy of its data is opened.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, fail: {action: host.service.start, error: tool}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - by: 15m
+      playbook: etcd-start-members
+      run: failed
+      steps: [open_failed]
 ---
 apiVersion: quorate/v1
 kind: Scenario

@@ -121,6 +121,23 @@ fn unmaskable_voter_is_not_removed() {
     });
 }
 
+/// The third voter crashes right after its promotion. The same run must start it.
+#[test]
+#[ignore = "tier: full"]
+fn crashed_joiner_is_started_beside_a_quorum() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let (quorate, hold) = start_holding_after_promotion(replacement::long_grace_setup(&etcd));
+    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 50));
+    etcd.destroy("m3");
+    replacement::send_members_down_alert(&quorate);
+    await_wrapper_blocked(&hold);
+    etcd.kill9("m3");
+    fs::remove_file(&hold).unwrap();
+    await_run(&quorate, &["succeeded"]);
+    replacement::await_joined(&etcd, &quorate);
+    assert_eq!(runs(&quorate).len(), 1);
+}
+
 /// During a replacement, the new member and another voter crash together. quorate must not start the new member first:
 /// its disk may have reverted to an earlier state, and the other voter may hold the only copy of a write.
 /// Covers requirements E1, E19 (tests/README.md).

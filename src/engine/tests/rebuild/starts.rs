@@ -75,8 +75,9 @@ async fn broken_fence_stops_the_retries() {
     }
 }
 
-/// The model has no member lists on disk, so a joiner that is killed at its own promotion is tested on real etcd, by
-/// `joiner_killed_at_promotion_is_restarted`.
+/// The model's `host.service.look` reports no `owner` and no `lists`, which `start_voter` needs. A joiner that is killed
+/// at its own promotion is therefore tested on real etcd, by `joiner_killed_at_promotion_is_restarted` and
+/// `crashed_joiner_is_started_beside_a_quorum`.
 #[tokio::test(start_paused = true)]
 async fn killed_member_is_started() {
     for (action, nth, members) in [

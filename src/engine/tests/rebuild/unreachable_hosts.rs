@@ -319,17 +319,19 @@ async fn attesting_survivor_ends_rollback_wait() {
     bed.wait_until(60, "its host ends the word", async |bed| !has_word(bed).await).await;
 }
 
-/// The host is unavailable at the point of no return. The run must park instead of waiting and retrying: the old
-/// majority may return together with the host, so that step needs fresh evidence.
+/// The host is unavailable at the point of no return. The run must park after the step's own attempts, instead of
+/// waiting for the host: the old majority may return together with it.
 /// Covers requirements E7, E8 (tests/README.md).
 #[tokio::test(start_paused = true)]
-async fn irreversible_step_is_never_retried_automatically() {
+async fn irreversible_step_never_waits_for_its_host() {
     let target =
         three_member_cluster().fail_from_nth_call("host.service.start", 1, ErrorKind::Unavailable);
     let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
     bed.lose_majority().await;
     let run = bed.wait_until_finished_or_parked(800).await;
     assert!(is_parked(&run) && run.point_of_no_return.is_some(), "{run:?}");
+    let calls = bed.target.calls();
+    assert_eq!(calls.iter().filter(|(action, _)| action == "host.service.start").count(), 5);
 }
 
 /// A probe misses a host just when a `foreach` evaluates its list. The run must probe again, and roll back only if the

@@ -45,6 +45,8 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("etcd-rejoin-member", &["remove", "differs"]),
     // This runs only if a member hangs without being suspended.
     ("etcd-restart-majority", &["stop"]),
+    // This runs only if a member exits again after a start that succeeded.
+    ("etcd-start-members", &["open_exited"]),
     // These run only if an earlier run left the member masked.
     ("etcd-restart-member", &["unblock"]),
     ("etcd-start-members", &["unblock"]),
