@@ -50,7 +50,7 @@ groups:
         expr: |
           kube_node_spec_taint{job="kube-state-metrics", key="node.kubernetes.io/unreachable", effect="NoSchedule"} == 1
           unless on (cluster, node)
-          kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination"}
+          kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination|aws-node-termination-handler/spot-itn"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -65,7 +65,7 @@ groups:
         expr: |
           kube_node_spec_taint{job="kube-state-metrics", key="node.kubernetes.io/unreachable", effect="NoSchedule"} == 1
           unless on (cluster, node)
-          kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination"}
+          kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination|aws-node-termination-handler/spot-itn"}
           unless on (cluster, node)
           kube_node_spec_unschedulable{job="kube-state-metrics"} == 1
         for: 1m
