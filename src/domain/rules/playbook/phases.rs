@@ -23,10 +23,10 @@ const PHASE_SOURCES: &[(&str, &str)] = sources![
     "grow-set", "inspect-members", "inspect-pods", "join-node", "power-cycle-members", "power-on-members",
     "power-on-node", "promote-learner", "promote-learner-pod", "reboot-node", "rehearse-rebuild", "rejoin-members",
     "rejoin-pods", "release-volumes", "remove-joined-member", "renew-certificates", "replace-machine", "report-sizes",
-    "restart-api-servers", "restart-kubelet", "restart-member", "restart-network", "restore-backup", "restore-pod",
-    "restore-pod-backup", "restore-survivor", "retire-member", "retire-old-member", "retire-pod", "snapshot-pods",
-    "snapshot-survivors", "start-in-order", "start-restored", "start-restored-pod", "stop-blank-members", "swap-data",
-    "verify-cluster",
+    "restart-api-servers", "restart-hung-members", "restart-kubelet", "restart-member", "restart-network",
+    "restore-backup", "restore-pod", "restore-pod-backup", "restore-survivor", "retire-member", "retire-old-member",
+    "retire-pod", "snapshot-pods", "snapshot-survivors", "start-in-order", "start-restored", "start-restored-pod",
+    "stop-blank-members", "swap-data", "verify-cluster",
 ];
 
 static PHASES: LazyLock<Vec<Phase>> =
