@@ -62,10 +62,10 @@ steps:
       on_error: continue
       foreach:
         in: 'etcd.killed'
-        as: k
+        as: killed_member
         do:
           - name: start_after_add
-            host.service.start: {member: "${k}", disabled: refuse}
+            host.service.start: {member: "${killed_member}", disabled: refuse}
             timeout: 2m
             retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
 
@@ -126,10 +126,10 @@ steps:
       on_error: continue
       foreach:
         in: 'etcd.killed'
-        as: k
+        as: killed_member
         do:
           - name: start_in_catch_up
-            host.service.start: {member: "${k}", disabled: refuse}
+            host.service.start: {member: "${killed_member}", disabled: refuse}
             timeout: 2m
             retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
     - name: caught_up_again

@@ -95,10 +95,10 @@ steps:
       on_error: continue
       foreach:
         in: 'etcd.killed'
-        as: k
+        as: killed_member
         do:
           - name: start_at_promotion
-            host.service.start: {member: "${k}", disabled: refuse}
+            host.service.start: {member: "${killed_member}", disabled: refuse}
             timeout: 2m
             retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
     - name: settled
