@@ -182,7 +182,7 @@ async fn forced_laggard_is_not_considered_emptied() {
 /// Covers requirements E19, E21 (tests/README.md).
 #[tokio::test(start_paused = true)]
 async fn forced_laggard_is_accepted_after_abandon() {
-    let wrong = FaultBehavior::FailsAfter(ErrorKind::Tool);
+    let wrong = FaultBehavior::FailsAfter(ErrorKind::Other); // A kind that is not retried.
     let target = three_member_cluster().fault(Fault::new(
         FaultedRequestKind::Act,
         "host.service.start",

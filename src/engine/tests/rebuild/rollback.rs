@@ -146,7 +146,7 @@ async fn failed_undo_keeps_member_stopped() {
         .fault(Fault::new(
             FaultedRequestKind::Before,
             "host.service.start",
-            FaultBehavior::Fails(ErrorKind::Tool),
+            FaultBehavior::Fails(ErrorKind::Other), // A kind that is not retried.
         ))
         .fault(
             Fault::new(
