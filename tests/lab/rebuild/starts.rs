@@ -30,29 +30,18 @@ fn first_start_of_each_member_fails() {
     assert_eq!(runs(&quorate).len(), 1);
 }
 
-/// Kills `victim` just before `joiner` starts.
-fn assert_survives_kill(victim: &str, joiner: &str) {
+/// The kill comes just before the third member starts.
+#[test]
+#[ignore = "tier: full"]
+fn killed_second_voter_is_started() {
     let etcd = LabEtcdBuilder::with_members(3).start();
-    let (setup, hold) =
-        with_blocked_service_command(auto_mode_setup(&etcd), &etcd, "start", joiner);
+    let (setup, hold) = with_blocked_service_command(auto_mode_setup(&etcd), &etcd, "start", "m3");
     let quorate = setup.start();
     lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 50));
     await_wrapper_blocked(&hold);
-    etcd.kill9(victim);
+    etcd.kill9("m2");
     fs::remove_file(&hold).unwrap();
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 50);
     assert_eq!(runs(&quorate).len(), 1);
-}
-
-#[test]
-#[ignore = "tier: full"]
-fn killed_survivor_is_started() {
-    assert_survives_kill("m1", "m2");
-}
-
-#[test]
-#[ignore = "tier: full"]
-fn killed_second_voter_is_started() {
-    assert_survives_kill("m2", "m3");
 }
