@@ -43,4 +43,6 @@ spec:
     - use: restart-hung-members
   verify:
     that: 'etcd.has_quorum'
-    message: "The cluster has no quorum. Run `quorate clusters ${cluster.name}` to see every member."
+    message: >-
+      The cluster has no quorum after the restart of ${steps.restart.output.map(m, m).join(", ")}. Run
+      `quorate clusters ${cluster.name}` to see every member.
