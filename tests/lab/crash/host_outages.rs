@@ -14,8 +14,8 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     harness::{
-        EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, Machines,
-        TestDir, block_on_shared_runtime, eventually,
+        EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, LabQuorate,
+        Machines, TestDir, block_on_shared_runtime, eventually,
     },
     membership::replacement,
     rebuild::{abandoned::etcdctl, failures::start_holding_after_promotion},
@@ -121,18 +121,25 @@ fn unmaskable_voter_is_not_removed() {
     });
 }
 
+fn replace_m3_and_kill_at_promotion(etcd: &LabEtcd, victims: &[&str]) -> LabQuorate {
+    let (quorate, hold) = start_holding_after_promotion(replacement::long_grace_setup(etcd));
+    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 50));
+    etcd.destroy("m3");
+    replacement::send_members_down_alert(&quorate);
+    await_wrapper_blocked(&hold);
+    for victim in victims {
+        etcd.kill9(victim);
+    }
+    fs::remove_file(&hold).unwrap();
+    quorate
+}
+
 /// The third voter crashes right after its promotion. The same run must start it.
 #[test]
 #[ignore = "tier: full"]
 fn crashed_joiner_is_started_beside_a_quorum() {
     let etcd = LabEtcdBuilder::with_members(3).start();
-    let (quorate, hold) = start_holding_after_promotion(replacement::long_grace_setup(&etcd));
-    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 50));
-    etcd.destroy("m3");
-    replacement::send_members_down_alert(&quorate);
-    await_wrapper_blocked(&hold);
-    etcd.kill9("m3");
-    fs::remove_file(&hold).unwrap();
+    let quorate = replace_m3_and_kill_at_promotion(&etcd, &["m3"]);
     await_run(&quorate, &["succeeded"]);
     replacement::await_joined(&etcd, &quorate);
     assert_eq!(runs(&quorate).len(), 1);
@@ -145,14 +152,7 @@ fn crashed_joiner_is_started_beside_a_quorum() {
 #[ignore = "tier: full"]
 fn crashed_joiner_waits_for_other_voter() {
     let etcd = LabEtcdBuilder::with_members(3).start();
-    let (quorate, hold) = start_holding_after_promotion(replacement::long_grace_setup(&etcd));
-    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 50));
-    etcd.destroy("m3");
-    replacement::send_members_down_alert(&quorate);
-    await_wrapper_blocked(&hold);
-    etcd.kill9("m3");
-    etcd.kill9("m2");
-    fs::remove_file(&hold).unwrap();
+    let quorate = replace_m3_and_kill_at_promotion(&etcd, &["m3", "m2"]);
     let run = await_run(&quorate, &["parked"]);
     assert!(run["parked"]["why"].to_string().contains("could outvote"), "{run:#}");
     assert_eq!(etcd.pid("m3"), None);
