@@ -441,6 +441,9 @@ async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         if is_doubtful && process_if_still_up(member, &process).await?.is_none() {
             return Err(Failure::new(ErrorKind::Tool, early_exit_message(member).await));
         }
+        if joins {
+            ensure_started_as_joiner(member, &process).await?;
+        }
         return Ok(start_output(&process, false));
     }
     ensure_database_unused(member).await?;
