@@ -65,8 +65,7 @@ pub(crate) fn checks_before_action(
     {
         checks.retain(|check| CHECKS_ON_RETRY.contains(check));
     }
-    if step.repeats_start_in_new_cluster(run.steps.get(&located.path).is_some_and(|it| it.started))
-    {
+    if step.repeats_start_in_new_cluster() {
         checks.push(Check::StillFenced);
     }
     (checks, subject)
@@ -123,10 +122,11 @@ impl PendingAction<'_> {
     }
 
     /// Whether the step starts a member of a rebuilt cluster that this step or an earlier one has tried to start.
-    fn repeats_start_in_new_cluster(&self, is_retry: bool) -> bool {
+    fn repeats_start_in_new_cluster(&self) -> bool {
+        let mut earlier = self.history.of_member(self.member());
         self.role == Some(Role::Start)
             && self.history.may_have_started_restored()
-            && (is_retry || self.history.started_id(self.member()).is_some())
+            && earlier.any(|attempt| attempt.role == Some(Role::Start) && attempt.step_run.started)
     }
 
     /// Whether the step starts the survivor after the run has moved its data aside, and has moved nothing in since.

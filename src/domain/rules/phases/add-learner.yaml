@@ -103,11 +103,40 @@ steps:
       host.service.start: {member: "${params.member}"}
       timeout: 2m
       retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+      on_error: continue
       finally:
         - host.service.stop: {member: "${params.member}"}
           when: 'etcd.members[params.member].learner'
         - etcd.data_out: {member: "${params.member}", to: failed}
           when: 'etcd.members[params.member].learner'
+
+    # A learner exits if no voter answers it. If it failed for another reason, the last attempt reports that.
+    - name: killed_at_start
+      when: '!has(steps.start_learner.output)'
+      on_error: continue
+      foreach:
+        in: 'etcd.killed'
+        as: killed_member
+        do:
+          - name: start_for_learner
+            host.service.start: {member: "${killed_member}", disabled: refuse}
+            timeout: 2m
+            retry: {attempts: 5, delay: 2s, factor: 2, on: [tool, timeout, unavailable]}
+          - name: serves_learner
+            wait:
+              until: 'etcd.members[killed_member].serving'
+              timeout: 10m
+              poll: 500ms
+              message: "${killed_member} was started again, but does not serve clients. Check its log."
+    - name: learner_host
+      when: '!has(steps.start_learner.output)'
+      expect:
+        that: 'hosts[hosts.of_member(params.member)].reachable'
+        message: "${params.member} was not started, because its host ${hosts.of_member(params.member)} is unreachable."
+    - name: start_learner_again
+      when: '!has(steps.start_learner.output)'
+      host.service.start: {member: "${params.member}"}
+      timeout: 2m
 
     # A learner that receives a snapshot can be unresponsive for 7 seconds.
     - name: caught_up

@@ -33,7 +33,14 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     // These run only if a member exits in the middle of a join.
     (
         "etcd-join-member",
-        &["start_voter", "start_after_add", "start_in_catch_up", "start_at_promotion"],
+        &[
+            "start_voter",
+            "start_after_add",
+            "start_for_learner",
+            "start_learner_again",
+            "start_in_catch_up",
+            "start_at_promotion",
+        ],
     ),
     ("etcd-rebuild-hosts", &["start_before_join", "start_after_joins"]),
     ("etcd-join-pod", &["make_way"]),
