@@ -317,6 +317,18 @@ fn membership_changes_target_rebuilt_cluster() {
     assert_eq!(other.try_action("etcd.compare", &[]).unwrap_err().kind, ErrorKind::Conflict);
 }
 
+#[test]
+#[ignore = "tier: full"]
+fn live_voter_is_not_removed_as_lost() {
+    let bench = EtcdActionHarness::from_layout(LabEtcdBuilder::with_members(3));
+    bench.etcd.put_many("m1", "k", 10);
+    let id = Value::str(format!("{:016x}", bench.etcd.status("m3").unwrap().id));
+    let args = [("id", id), ("live", Value::str("refuse"))];
+    let refusal = bench.try_action("etcd.member_remove", &args).unwrap_err();
+    assert!(refusal.message.contains("m3 is following the leader again"), "{refusal}");
+    assert_eq!(bench.etcd.member_list("m1").map(|list| list.len()), Some(3));
+}
+
 /// Covers requirements A20, A21, A24, A25 (tests/README.md).
 /// Repeating a change that has taken effect succeeds and changes nothing. A member that never
 /// started has no name, so it is identified by its id.
