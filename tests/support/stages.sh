@@ -124,8 +124,8 @@ stage_alerts() {
 
 # Prints the path of the program that the tests use. A plain `cargo build` would recompile it with other features.
 tested_program() {
-    cargo build --locked --quiet --test demo || return 1
-    say "$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/debug/quorate"
+    cargo build --locked --quiet --profile "$profile" --test demo || return 1
+    say "$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/${profile/dev/debug}/quorate"
 }
 
 stage_rules() {
