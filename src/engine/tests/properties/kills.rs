@@ -364,25 +364,29 @@ async fn failed_rollback_survives_any_kill() {
 /// A call, identified by its action and its number among that action's calls.
 type NthActionCall = (&'static str, u32);
 
-/// Cleanup steps that fail until they are fixed: the case, an optional earlier failure, and the first cleanup call that
+/// The starts of the first learner, in `start_learner` and `start_learner_again`.
+const LEARNER_STARTS: &[NthActionCall] = &[("host.service.start", 2), ("host.service.start", 3)];
+
+/// Cleanup steps that fail until they are fixed: the case, any earlier failures, and the first cleanup call that
 /// fails.
-const FAILING_FINALIZER_CASES: [(PlaybookCase, Option<NthActionCall>, NthActionCall); 5] = [
-    (cases::REBUILD, None, ("host.service.reset_args", 1)),
-    (cases::REBUILD_FROM_UNRESPONSIVE, None, ("etcd.scratch_stop", 1)),
-    (cases::REBUILD, Some(("host.service.start", 2)), ("etcd.member_remove", 1)),
-    (cases::REBUILD, Some(("host.service.start", 2)), ("host.service.mask", 4)),
-    (cases::REBUILD, Some(("etcd.member_promote", 1)), ("host.service.stop", 4)),
+const FAILING_FINALIZER_CASES: [(PlaybookCase, &[NthActionCall], NthActionCall); 5] = [
+    (cases::REBUILD, &[], ("host.service.reset_args", 1)),
+    (cases::REBUILD_FROM_UNRESPONSIVE, &[], ("etcd.scratch_stop", 1)),
+    (cases::REBUILD, LEARNER_STARTS, ("etcd.member_remove", 1)),
+    (cases::REBUILD, LEARNER_STARTS, ("host.service.mask", 4)),
+    (cases::REBUILD, &[("etcd.member_promote", 1)], ("host.service.stop", 4)),
 ];
 
 /// Covers requirements A6, E8, E22 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]
 async fn failed_cleanup_survives_any_kill() {
-    for (case, step, (entry, nth)) in FAILING_FINALIZER_CASES {
+    for (case, steps, (entry, nth)) in FAILING_FINALIZER_CASES {
         let world = || {
             let world = three_member_cluster().fail_from_nth_call(entry, nth, ErrorKind::Tool);
-            step.into_iter()
-                .fold(world, |world, (step, nth)| world.fail_nth_call(step, nth, ErrorKind::Other))
+            steps
+                .iter()
+                .fold(world, |world, &(step, nth)| world.fail_nth_call(step, nth, ErrorKind::Other))
         };
         assert_survives_kills_from("finalizer_failed", case, world, &[entry]).await;
     }
