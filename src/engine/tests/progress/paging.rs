@@ -569,19 +569,19 @@ async fn faults_are_owned_for_seeds_to_124() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "tier: full"]
+#[ignore = "tier: all"]
 async fn faults_are_owned_for_seeds_to_249() {
     simulate_all(125..250).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "tier: full"]
+#[ignore = "tier: all"]
 async fn faults_are_owned_for_seeds_to_374() {
     simulate_all(250..375).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "tier: full"]
+#[ignore = "tier: all"]
 async fn faults_are_owned_for_seeds_to_499() {
     simulate_all(375..500).await;
 }
