@@ -84,7 +84,7 @@ spec:
     - {at: 0s, fail: {action: host.service.start}}
     - {at: 2m, approve: true}
   expect:
-    - {by: 10m, run: parked}
+    - {by: 10m, run: parked, steps: [learner_host]}
     - {at: 10m, state: {size(etcd.alarms): 1, size(etcd.voters): 2}}
 ---
 apiVersion: quorate/v1
