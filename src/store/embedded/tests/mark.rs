@@ -200,15 +200,18 @@ async fn idle_store_checkpoints_its_wal() {
     }
     store.commit(batch().append(&prod_stream(), 0, 0, &["pause"])).await.unwrap();
     let until = Instant::now() + Duration::from_mins(1);
-    while mark::read_marker_file(&dir.path().join(MARKER_FILE))
-        .unwrap()
-        .is_none_or(|state| state.seq == 0)
-    {
-        assert!(Instant::now() < until, "it never rested");
+    // The last commit may record a progress mark itself, so the marker file can name it before any checkpoint.
+    let without = loop {
+        let copy = copy_as_crashed(dir.path(), |dir| fs::remove_file(dir.join(WAL_FILE)).unwrap());
+        let marked = mark::read_marker_file(&copy.path().join(MARKER_FILE)).unwrap();
+        let opened = open_embedded(copy.path(), "1.0.0").map(drop);
+        if opened.is_ok() && marked.is_some_and(|state| state.seq == 1) {
+            break copy;
+        }
+        assert!(Instant::now() < until, "no checkpoint: {marked:?}, {opened:?}");
         store.commit(batch()).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let without = copy_as_crashed(dir.path(), |dir| fs::remove_file(dir.join(WAL_FILE)).unwrap());
+    };
     assert_eq!(stored_alert_count(without.path()).await, 200);
     drop(store);
     // A closed store leaves an empty WAL, or none.
