@@ -6,7 +6,6 @@
 //! left unprocessed. Then the engine waits for running actions to finish and be journaled, and closes the store. A
 //! second signal ends the process at once, which is safe because the journal always holds everything needed to resume.
 
-mod listener;
 mod reload;
 mod replica;
 mod settings;
@@ -54,7 +53,7 @@ use quorate_http::{
 use quorate_store::{Store, embedded_exists, open_embedded};
 use quorate_targets::{
     Target, cluster::target_factory, dispatch::catalogue::catalogue,
-    etcd::snapshot::moved::MovedBackups,
+    etcd::snapshot::moved::MovedBackups, net::listener,
 };
 use quorate_telemetry::metrics::Metrics;
 

@@ -252,6 +252,9 @@ pub(crate) enum CliSubcommand {
     /// Started by the server itself, in place of ssh: leads to the agent in a node's pod.
     #[command(hide = true)]
     Pod(PodArgs),
+    /// Runs in the chart's agent pods: connects the node's agent to the server.
+    #[command(hide = true)]
+    Dial(DialArgs),
     /// Print the description of the HTTP API, from which docs/generate writes the reference.
     #[command(hide = true)]
     Openapi,
@@ -273,6 +276,19 @@ pub(crate) struct PodArgs {
     pub(crate) kubeconfig: Option<PathBuf>,
     #[arg(long)]
     pub(crate) context: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DialArgs {
+    #[arg(long)]
+    pub(crate) host: String,
+    #[arg(long)]
+    pub(crate) port: u16,
+    /// The directory with etcd's `ca.crt`, and the member's `server.crt` and `server.key`.
+    #[arg(long)]
+    pub(crate) pki: PathBuf,
+    /// The program that starts the agent.
+    pub(crate) agent: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! The long-running subcommands `serve` and `agent`, and their internal helpers `child`, `pod` and `idle`.
+//! The long-running subcommands `serve` and `agent`, and their internal helpers `child`, `pod`, `dial` and `idle`.
 
 use std::{
     fs::File,
@@ -14,7 +14,7 @@ use tokio::io::BufReader;
 
 use super::{
     CliError,
-    args::{AgentArgs, ChildArgs, LogFormat, PodArgs, ServeArgs},
+    args::{AgentArgs, ChildArgs, DialArgs, LogFormat, PodArgs, ServeArgs},
     out::{has_colour, print_raw_diagnostics},
     render::diagnostics::{render_at_most, summary},
 };
@@ -30,6 +30,7 @@ use quorate_domain::{
         diagnostic::Diagnostic,
     },
 };
+use quorate_targets::agent::dial::{DialSettings, dial_forever};
 use quorate_telemetry::log;
 
 /// The running executable, even if its file was replaced after startup.
@@ -156,6 +157,15 @@ pub(super) fn run_pod_relay(
     let ended = runtime.block_on(quorate_targets::relay_to_pod(way, (&namespace, meant), from, to));
     runtime.shutdown_background(); // a read of the standard input may never end
     ended.map_err(|failure| CliError::No(failure.message))
+}
+
+/// `quorate dial`: keeps this node's agent connected to the server, until the process is ended.
+pub(super) fn run_dial(DialArgs { host, port, pki, agent }: DialArgs) -> Result<(), CliError> {
+    log::init(log::Format::Json, "info").map_err(|error| CliError::Usage(error.to_string()))?;
+    let [ca_file, cert_file, key_file] =
+        ["ca.crt", "server.crt", "server.key"].map(|it| pki.join(it));
+    let settings = DialSettings { server: host, port, ca_file, cert_file, key_file, agent };
+    block_on(async { dial_forever(settings).await })
 }
 
 /// `quorate idle`: waits for SIGTERM. The handler is needed because PID 1 of a container ignores unhandled signals.

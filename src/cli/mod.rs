@@ -180,6 +180,7 @@ fn run(cli: Cli, out: &mut CliOutput) -> Result<(), CliError> {
         CliSubcommand::Store(StoreSubcommand::Export(folder)) => store::export(&folder.path, out),
         CliSubcommand::Agent(agent) => local::run_agent(&agent),
         CliSubcommand::Pod(pod) => local::run_pod_relay(pod),
+        CliSubcommand::Dial(dial) => local::run_dial(dial),
         CliSubcommand::Idle => local::wait_for_sigterm(),
         CliSubcommand::Version => {
             print_version(out);

@@ -3,6 +3,7 @@
 //! `${member}` has already been substituted in each member's paths and command arguments.
 
 pub mod address;
+pub mod agents;
 pub mod discovery;
 pub mod platform;
 mod policy;
@@ -242,7 +243,7 @@ impl Etcd {
             discovery: None,
             tls: None,
             auth: None,
-            tools: EtcdToolPaths { etcdutl: PathBuf::new(), etcd: PathBuf::new() },
+            tools: EtcdToolPaths::default(),
             write_rate_max: None,
             backups: Backups::defaults_for_dir("/var/lib/quorate"),
             allow: Vec::new(),
@@ -426,18 +427,29 @@ pub struct Auth {
 }
 
 /// The paths of the etcd binaries on the members' hosts.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EtcdToolPaths {
     /// The path of `etcdutl`.
     pub etcdutl: PathBuf,
     /// The path of `etcd`, which is used to read scratch copies of a member's data.
     pub etcd: PathBuf,
+    /// Whether `etcd` is a copy that the agent takes from the member's container. There is no `etcdutl` then, because
+    /// kubeadm's image of etcd 3.5 lacks it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_image: bool,
+}
+
+impl EtcdToolPaths {
+    /// The tools of hosts that have etcd only in the member's image. The copy is kept below `backups_dir`.
+    pub fn from_image(backups_dir: &Path) -> Self {
+        Self { etcd: backups_dir.join(".tools/etcd"), etcdutl: PathBuf::new(), is_from_image: true }
+    }
 }
 
 /// The location and retention of data copies and snapshots.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backups {
-    /// Directory on the member's host, or on the server for a cluster with only `etcd.endpoints`.
+    /// Directory on the member's host. With `etcd.endpoints`, backups are in the server's directory of this name.
     pub dir: PathBuf,
     /// The free space that a repair needs in `dir`, as a multiple of the size of the member's data.
     pub min_free_factor: f64,
@@ -527,6 +539,8 @@ pub enum Transport {
     Push(Vec<String>),
     /// A command that reaches an agent pod on the node through the API server and the kubelet.
     Pod(Vec<String>),
+    /// The agent connects to the server.
+    Inbound(Box<agents::InboundAgent>),
 }
 
 impl Transport {

@@ -216,8 +216,10 @@ impl InventoryTarget {
         let Some(discovery) = self.cluster.etcd.discovery.as_deref() else {
             return (entry, Vec::new());
         };
-        let (found, findings) = Survey::ask_all(&entry, discovery, &known).await.check().await;
-        (Arc::new(self.cluster.with_discovered_members(&found)), findings)
+        let (found, mut findings) = Survey::ask_all(&entry, discovery, &known).await.check().await;
+        let (entry, of_agents) = discovery::presume_agent_hosts(&self.cluster, &found);
+        findings.extend(of_agents);
+        (Arc::new(entry), findings)
     }
 
     /// Runs `work` with the port forwards, auth tokens and IDs needed to probe the members.
@@ -293,7 +295,7 @@ impl InventoryTarget {
         let ids = self.member_ids.get();
         let of_etcd =
             Box::pin(etcd::preflight::run_preflight_checks(&entry, &certificates, &ids, at_rest));
-        let epochs = Box::pin(crate::epoch::takeover::failed_epoch_checks(&self.cluster));
+        let epochs = Box::pin(crate::epoch::takeover::failed_epoch_checks(&entry));
         let (mut all, api, epochs) =
             futures::join!(of_etcd, Box::pin(kubernetes::check_api_access(&self.cluster)), epochs);
         all.extend(api);
@@ -302,7 +304,7 @@ impl InventoryTarget {
             all.extend(Box::pin(api.preflight_sample_nodes(&self.cluster)).await);
         }
         if self.cluster.hosting_cluster.is_none() {
-            report_outdated_agents(&self.cluster, &mut all).await;
+            report_outdated_agents(&entry, &mut all).await;
         }
         if self.cluster.hosting_cluster.is_some() {
             all.extend(Box::pin(statefulset::fit::run_preflight_checks(&self.cluster)).await);
@@ -588,7 +590,7 @@ impl Target for InventoryTarget {
     }
 
     fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
-        if self.cluster.etcd.discovery.is_some() {
+        if self.cluster.etcd.discovery.is_some() && self.entry().etcd.hosted_members().is_empty() {
             return Box::pin(std::future::ready(Ok(Toolsets::new())));
         }
         if self.cluster.hosting_cluster.is_some() {

@@ -51,7 +51,11 @@ pub(crate) fn mk_cluster(dir: &Path, ports: &[u16], tools: EtcdToolPaths) -> Clu
 
 /// Tool paths that do not exist.
 pub(crate) fn missing_tools() -> EtcdToolPaths {
-    EtcdToolPaths { etcdutl: "/nowhere/etcdutl".into(), etcd: "/nowhere/etcd".into() }
+    EtcdToolPaths {
+        etcdutl: "/nowhere/etcdutl".into(),
+        etcd: "/nowhere/etcd".into(),
+        is_from_image: false,
+    }
 }
 
 /// A call with a fixed run ID.

@@ -61,6 +61,12 @@ rbac:
 agent:
   # Defaults to true with any preset but `talos`, unless `cluster.mode` is `observe`.
   # enabled: false
+  # With preset=kubeadm, the agents also start, restart and replace etcd's members.
+  etcd:
+    # Defaults to true, unless you set `cluster.etcd.endpoints`.
+    # enabled: false
+    # The port of the server's node to which the agents of the etcd nodes connect.
+    port: 9913
   namespace: quorate-agent
   createNamespace: true
   priorityClassName: system-node-critical

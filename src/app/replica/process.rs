@@ -56,7 +56,7 @@ impl ReplicaProcess {
         rules: Rules,
         postgres: Postgres,
     ) -> anyhow::Result<Arc<Self>> {
-        let listener = crate::app::listener::bind(config.listen).await?;
+        let listener = quorate_targets::net::listener::bind(config.listen).await?;
         let address = advertised_address(&postgres, listener.local_addr()?)?;
         let durability = postgres.options.durability.as_str();
         let hosts = postgres.options.url.hosts();

@@ -53,7 +53,7 @@ fn shipped_playbooks_derive_their_needs() {
         ("etcd-rebuild-hosts", "control_members read_data host_access"),
         ("etcd-start-members", "control_members read_data host_access"),
     ] {
-        let needs = rules.playbooks[playbook].needed_capabilities(&catalogue());
+        let needs = rules.playbooks[playbook].platform_needs(&catalogue()).capabilities;
         let labels: Vec<_> = needs.iter().map(ToString::to_string).collect();
         assert_eq!(labels.join(" "), expected, "{playbook}");
     }

@@ -1,6 +1,9 @@
 //! Reads the keys of an `etcd` section that concern the members which it does not list.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use super::{etcd::EtcdKeys, service::read_service};
 use crate::config::{
@@ -10,6 +13,7 @@ use crate::config::{
 use quorate_domain::{
     inventory::{
         Member,
+        agents::MemberAgents,
         discovery::{Discovery, MemberTemplate},
         platform::ENDPOINTS_LAYOUT,
     },
@@ -22,13 +26,15 @@ use quorate_domain::{
     },
 };
 
-/// The keys that describe members on hosts or in pods.
-const MEMBER_KEYS: [&str; 6] = ["members", "data_dir", "wal_dir", "service", "args", "tools"];
+/// The keys that apply only to listed members.
+const LISTED_MEMBER_KEYS: [&str; 3] = ["members", "args", "tools"];
+/// The keys that apply to any member with a host or a pod.
+const TEMPLATE_KEYS: [&str; 3] = ["data_dir", "wal_dir", "service"];
 
 /// The directory that the Debian package, the image and the Helm chart make writable.
 const STATE_DIR: &str = "/var/lib/quorate";
 
-/// Reads `endpoints`, `distribution` and `scrape_port` from `section`. `None` if it has no `endpoints`.
+/// Reads `endpoints` and the keys that go with it from `section`. `None` if it has no `endpoints`.
 pub(super) fn read(
     section: &Node,
     keys: &EtcdKeys<'_>,
@@ -36,15 +42,17 @@ pub(super) fn read(
 ) -> Option<Discovery> {
     let EtcdKeys { endpoints, distribution, scrape_port, .. } = *keys;
     let Some(listed) = endpoints else {
-        let given = [distribution.map(|_| "distribution"), scrape_port.map(|_| "scrape_port")];
-        for key in given.into_iter().flatten() {
+        for key in ["distribution", "scrape_port", "agents"] {
             reject_key(section, key, "applies only with `endpoints`", sink);
         }
         return None;
     };
     let has_other_layout =
         section.get("layout").is_some_and(|it| it.as_str() != Some(ENDPOINTS_LAYOUT));
-    for key in MEMBER_KEYS.into_iter().chain(has_other_layout.then_some("layout")) {
+    let unused = TEMPLATE_KEYS.into_iter().filter(|_| section.get("agents").is_none());
+    for key in
+        LISTED_MEMBER_KEYS.into_iter().chain(unused).chain(has_other_layout.then_some("layout"))
+    {
         reject_key(section, key, "does not apply with `endpoints`", sink);
     }
     let items = list(listed, sink);
@@ -52,7 +60,39 @@ pub(super) fn read(
         sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one endpoint");
     }
     let endpoints = items.unwrap_or_default().iter().filter_map(|item| read_url(item, true, sink));
-    Some(Discovery { endpoints: endpoints.collect(), distribution, scrape_port })
+    let listen = keys.agents.as_ref().and_then(|agents| agents.listen);
+    let agents = listen.map(|listen| MemberAgents { listen, hosts: BTreeMap::new() });
+    Some(Discovery { endpoints: endpoints.collect(), distribution, scrape_port, agents })
+}
+
+/// Reads what `agents` needs to know about the members. `None` without that key.
+pub(super) fn read_template_for_agents(
+    section: &Node,
+    keys: &EtcdKeys<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<MemberTemplate> {
+    let at = first_line_span(sink.text(), &section.get("agents")?.span);
+    let needs = [
+        ("`tls` with `cert_file`", keys.tls.and_then(|tls| tls.get("cert_file"))),
+        ("`data_dir`", keys.data_dir),
+        (
+            "`service: {static_pod: FILE}`",
+            keys.service.and_then(|service| service.get("static_pod")),
+        ),
+    ];
+    for (what, _) in needs.into_iter().filter(|(_, given)| given.is_none()) {
+        sink.add(&codes::MISSING_KEY, &at, format!("`agents` needs {what} in the `etcd` section"));
+    }
+    read_template(keys, sink)
+}
+
+fn read_template(keys: &EtcdKeys<'_>, sink: &mut DiagnosticSink<'_>) -> Option<MemberTemplate> {
+    let name = MemberTemplate::NAME;
+    Some(MemberTemplate {
+        data_dir: read_host_path(keys.data_dir?, name, sink)?,
+        wal_dir: keys.wal_dir.and_then(|node| read_host_path(node, name, sink)),
+        service: read_service(keys.service?, keys.args, name, sink)?,
+    })
 }
 
 /// Reads the defaults that a discovered member takes. `None` unless they are complete, valid and of the layout of the
@@ -62,12 +102,8 @@ pub(super) fn read_member_template(
     listed: &[Member],
     sink: &DiagnosticSink<'_>,
 ) -> Option<MemberTemplate> {
-    let (name, sink) = (MemberTemplate::NAME, &mut DiagnosticSink::new(sink.file(), sink.text()));
-    let template = MemberTemplate {
-        data_dir: read_host_path(keys.data_dir?, name, sink)?,
-        wal_dir: keys.wal_dir.and_then(|node| read_host_path(node, name, sink)),
-        service: read_service(keys.service?, keys.args, name, sink)?,
-    };
+    let sink = &mut DiagnosticSink::new(sink.file(), sink.text());
+    let template = read_template(keys, sink)?;
     let has_same_layout = template.service.layout() == listed.first()?.service.layout();
     (has_same_layout && sink.error_count() == 0).then_some(template)
 }
@@ -133,6 +169,17 @@ mod tests {
         }
         let empty = load_text(&ENTRY.replace("'http://127.0.0.1:2379'", "")).found;
         assert_eq!(empty[0].message, "expected at least one endpoint");
+    }
+
+    #[test]
+    fn agents_need_a_static_pod_and_tls() {
+        let agents = format!("{ENTRY}      agents: {{listen: ':9913'}}\n");
+        let found = load_text(&format!("{agents}      service: {{systemd: etcd.service}}\n")).found;
+        let messages: Vec<_> = found.iter().map(|one| one.message.as_str()).collect();
+        assert_eq!(messages.len(), 3, "{messages:?}");
+        for needed in ["`tls` with `cert_file`", "`data_dir`", "static_pod"] {
+            assert!(messages.iter().any(|one| one.contains(needed)), "{messages:?}");
+        }
     }
 
     #[test]

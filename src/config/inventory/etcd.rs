@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -17,7 +18,7 @@ use crate::config::{
     lints::local_checks,
     values::{
         field::{read_factor, read_host_path},
-        forms::{ADDRESS, FILE, HOST_PATH, NAME, PORT},
+        forms::{ADDRESS, FILE, HOST_PATH, LISTEN_ADDRESS, NAME, PORT},
         resolve_path::resolve_paths,
     },
 };
@@ -53,12 +54,15 @@ keys! {
         /// entry of `hosts` has the address of its peer URL.
         members: Option<&'n Node> = alternative(NonEmpty(part("member")));
         /// Client URLs of members or of a load balancer. quorate reads the members from etcd and uses only its API, so
-        /// `data_dir`, `wal_dir`, `service`, `args` and `tools` do not apply.
+        /// `args` and `tools` do not apply. Nor do `data_dir`, `wal_dir` and `service`, unless there are `agents`.
         endpoints: Option<&'n Node> = alternative(NonEmpty(ADDRESS));
         /// With `endpoints`, the platform whose manual recovery procedure `quorate why` links to.
         distribution: Option<&'static str> = optional(DISTRIBUTIONS);
         /// With `endpoints`, the port on which Prometheus scrapes the members. Defaults to their client port.
         scrape_port: Option<u32> = optional(PORT);
+        /// With `endpoints`, lets quorate start, restart and replace single members through agents that connect to it.
+        /// Requires `tls`, `data_dir` and `service: {static_pod: FILE}`. The chart's preset `kubeadm` sets it.
+        agents: Option<AgentsKeys> = optional(nested());
         /// The default data directory of the members. `${member}` is replaced with the member's name.
         data_dir: Option<&'n Node> = optional(Unread(HOST_PATH));
         /// The default WAL directory of the members, if the WAL is not in `data_dir`.
@@ -118,6 +122,11 @@ keys! {
         key_file: Option<PathBuf> = optional(FILE);
     }
 
+    pub(in crate::config) struct AgentsKeys {
+        /// The address on which the server accepts the agents. It must differ from the server's own `listen`.
+        listen: Option<SocketAddr> = required(LISTEN_ADDRESS);
+    }
+
     pub(in crate::config) struct AuthKeys {
         /// The etcd user.
         username: Option<String> = required(TEXT);
@@ -136,7 +145,8 @@ keys! {
     pub(in crate::config) struct BackupKeys<'n> {
         /// The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under
         /// `data_dir` in a StatefulSet. With `endpoints` it is on the server, and defaults to `backups/CLUSTER` beside
-        /// the store, or `/var/lib/quorate/backups/CLUSTER` if the store is `/var/lib/quorate` or PostgreSQL.
+        /// the store, or `/var/lib/quorate/backups/CLUSTER` if the store is `/var/lib/quorate` or PostgreSQL. `agents`
+        /// use the same path on their hosts for the files of a repair.
         dir: Option<PathBuf> = optional(HOST_PATH);
         /// The free disk space that a repair needs in `dir`, as a multiple of the data size.
         min_free: f64 = or(
@@ -169,10 +179,15 @@ pub(in crate::config) fn read(
     let allow = keys.allow.iter().flatten().map(|risk| (*risk).to_owned()).collect();
     let write_rate_max = keys.write_rate_max.map(u64::from);
     if discovery.is_some() {
+        let member_template = discovery::read_template_for_agents(node, &keys, sink).map(Box::new);
         let mut backups = read_backups(keys.backups, shared.backups_root.join(cluster), sink);
         backups.journal_dir = Some(shared.store.to_owned());
+        let tools =
+            member_template.as_ref().map_or_default(|_| EtcdToolPaths::from_image(&backups.dir));
         return Some(Etcd {
             discovery,
+            member_template,
+            tools,
             tls,
             auth,
             write_rate_max,
@@ -412,6 +427,7 @@ fn tool_paths(keys: ToolKeys, members: &[Member]) -> EtcdToolPaths {
     EtcdToolPaths {
         etcdutl: keys.etcdutl.unwrap_or_else(|| dir.join("etcdutl")),
         etcd: keys.etcd.unwrap_or_else(|| dir.join("etcd")),
+        is_from_image: false,
     }
 }
 

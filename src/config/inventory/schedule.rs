@@ -96,7 +96,7 @@ pub(in crate::config) fn check_scheduled_playbooks(
             let why = match rules.playbooks.get(name) {
                 None => Some("is not loaded".to_owned()),
                 Some(playbook) if playbook.is_database_maintenance() => {
-                    cluster.etcd.why_incapable(&playbook.needed_capabilities(&catalogue()))
+                    cluster.etcd.why_incapable(&playbook.platform_needs(&catalogue()))
                 }
                 Some(playbook) if !playbook.may_be_scheduled() => {
                     Some("changes the cluster, needs approval or requires parameters".to_owned())
@@ -105,7 +105,7 @@ pub(in crate::config) fn check_scheduled_playbooks(
                     Some("cannot access the volumes of a StatefulSet".to_owned())
                 }
                 Some(playbook) => {
-                    cluster.etcd.why_incapable(&playbook.needed_capabilities(&catalogue()))
+                    cluster.etcd.why_incapable(&playbook.platform_needs(&catalogue()))
                 }
             };
             let Some(why) = why else { continue };

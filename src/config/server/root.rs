@@ -16,7 +16,7 @@ use crate::config::{
     Config, Webhook, WebhookAuth, builtin,
     values::{
         field::{normalize_path, read_control_target, read_path},
-        forms::{PATH, URL},
+        forms::{LISTEN_ADDRESS, PATH, URL},
     },
 };
 use quorate_domain::{
@@ -27,7 +27,7 @@ use quorate_domain::{
         keys::{key_of, keys},
         yaml::{
             Node,
-            read::{DiagnosticSink, list, suggest, text},
+            read::{DiagnosticSink, list, suggest},
         },
     },
 };
@@ -37,8 +37,7 @@ keys! {
     pub(in crate::config) struct RootKeys<'n> {
         /// The address on which the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. On a
         /// non-loopback address, the webhook requires `auth` and the API requires tokens. A change needs a restart.
-        listen: SocketAddr =
-            or(parsed(ValueSchema::Text("ip:port", Some(":[0-9]+$")), read_listen_address), "127.0.0.1:9912");
+        listen: SocketAddr = or(LISTEN_ADDRESS, "127.0.0.1:9912");
         /// TLS settings for the listener: your own files, or `self_signed`. The files are reloaded when they change.
         tls: Option<&'n Node> = optional(Either(TlsKeys::schema, SelfSignedChoice::schema));
         /// Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below
@@ -251,27 +250,6 @@ fn read_rules_path(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PathBuf
         );
     }
     Some(path)
-}
-
-fn read_listen_address(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<SocketAddr> {
-    let got = text(node, sink)?;
-    let address = match got.rsplit_once(':') {
-        Some(("", port)) => format!("0.0.0.0:{port}").parse().ok(),
-        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
-            format!("127.0.0.1:{port}").parse().ok()
-        }
-        _ => got.parse::<SocketAddr>().ok(),
-    };
-    if address.is_none() {
-        let message = format!("{got:?} is not a valid listen address");
-        sink.add_help(
-            &codes::BAD_URL,
-            &node.span,
-            message,
-            "write ip:port, such as 127.0.0.1:9912, localhost:9912, or :9912 for all IPv4 addresses",
-        );
-    }
-    address
 }
 
 /// Warns if the API listens on a non-loopback address with no tokens or proxy, so that nobody can use it.

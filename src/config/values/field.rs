@@ -1,6 +1,7 @@
 //! Reads paths, URLs and sizes.
 
 use std::{
+    net::SocketAddr,
     ops::RangeInclusive,
     path::{Component, Path, PathBuf},
 };
@@ -253,6 +254,31 @@ pub(in crate::config) fn require_absolute_program(
         return None;
     }
     Some(argv)
+}
+
+/// Reads `ip:port`. The IP address may be `localhost`, or empty for all IPv4 addresses.
+pub(super) fn read_listen_address(
+    node: &Node,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<SocketAddr> {
+    let got = text(node, sink)?;
+    let address = match got.rsplit_once(':') {
+        Some(("", port)) => format!("0.0.0.0:{port}").parse().ok(),
+        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
+            format!("127.0.0.1:{port}").parse().ok()
+        }
+        _ => got.parse::<SocketAddr>().ok(),
+    };
+    if address.is_none() {
+        let message = format!("{got:?} is not a valid listen address");
+        sink.add_help(
+            &codes::BAD_URL,
+            &node.span,
+            message,
+            "write ip:port, such as 127.0.0.1:9912, localhost:9912, or :9912 for all IPv4 addresses",
+        );
+    }
+    address
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The forms of the values that only the configuration has, for its `keys!` declarations.
 
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 use super::field;
 use quorate_domain::rules::{
@@ -20,6 +20,8 @@ pub(in crate::config) const NAME: Parsed<String> =
         let name = read::text(node, sink)?;
         field::check_name(name, &node.span, sink).then(|| name.to_owned())
     });
+pub(in crate::config) const LISTEN_ADDRESS: Parsed<SocketAddr> =
+    parsed(ValueSchema::Text("ip:port", Some(":[0-9]+$")), field::read_listen_address);
 pub(in crate::config) const PATH: Parsed<PathBuf> =
     parsed(ValueSchema::Text("a path", Some(".")), field::read_path);
 pub(in crate::config) const FILE: Parsed<PathBuf> =

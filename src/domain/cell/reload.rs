@@ -74,6 +74,7 @@ fn has_topology_changed(old: &Cluster, new: &Cluster) -> bool {
     !shares_endpoint
         || old.etcd.members != new.etcd.members
         || old.etcd.member_template != new.etcd.member_template
+        || old.etcd.member_agents() != new.etcd.member_agents()
         || old.etcd.backups.dir != new.etcd.backups.dir
         || (old.node_template.is_some() && old.node_template != new.node_template)
         || old.node_power.iter().any(|(name, power)| new.node_power.get(name) != Some(power))

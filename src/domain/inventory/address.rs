@@ -39,7 +39,7 @@ pub fn is_peer_at<'a>(peer: &str, addresses: impl IntoIterator<Item = &'a str>) 
 }
 
 /// The host name or IP address in a URL, unless it is one that every machine has.
-fn remote_address(url: &str) -> Option<&str> {
+pub(super) fn remote_address(url: &str) -> Option<&str> {
     let authority = url.split_once("://")?.1.split('/').next()?;
     let address = authority.rsplit_once(':').map_or(authority, |(address, _)| address);
     let address = address.trim_matches(['[', ']']);

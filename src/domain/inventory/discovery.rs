@@ -2,8 +2,8 @@
 //! someone has added by hand.
 //!
 //! Probes read them from etcd's member list. The cell journals them, because that list is unreliable without a quorum.
-//! Each is probed at its client URL. It can be repaired only once it has a host, which takes a single entry of `hosts`
-//! with its address, and that host showing its data where `etcd.data_dir` says.
+//! Each is probed at its client URL. It can be repaired only once it has a host. That is the single entry of `hosts` with
+//! its address, or the agent with a certificate for it, and must show the member's data where `etcd.data_dir` says.
 
 use std::{borrow::Cow, path::PathBuf};
 
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Cluster, Etcd, Member, Service,
     address::{self, NoMachine},
+    agents::MemberAgents,
 };
 use crate::{
     base::id::{EtcdId, HostName, MemberName},
@@ -36,6 +37,8 @@ pub struct Discovery {
     pub distribution: Option<&'static str>,
     /// The port on which Prometheus scrapes the members, if it is not their client port.
     pub scrape_port: Option<u32>,
+    /// The agents on the members' hosts.
+    pub agents: Option<MemberAgents>,
 }
 
 /// How a member came into the inventory.
@@ -179,14 +182,10 @@ impl Cluster {
         let discovery = self.etcd.discovery_settings();
         let mut cluster = self.clone();
         for found in known.members_for(&discovery) {
-            if self.etcd.discovery.is_some() {
-                cluster.etcd.members.push(found.without_host(&discovery));
-            } else if !self.lists_address_of(found) {
-                let member = cluster.added_member(found, &discovery);
-                cluster.etcd.members.push(member);
+            if !self.lists_address_of(found) {
+                cluster.insert_member(cluster.discovered_entry(found, &discovery));
             }
         }
-        cluster.etcd.members.sort_by_key(|member| !member.has_host());
         cluster
     }
 
@@ -198,11 +197,12 @@ impl Cluster {
         })
     }
 
-    /// The entry of a member that was added beside the listed ones. Without a host it is named by its peer URL, like a
+    /// The entry of a discovered member. Beside listed members, one without a host is named by its peer URL, like a
     /// member that is not probed, because a listed member may have its name.
-    fn added_member(&self, found: &DiscoveredMember, discovery: &Discovery) -> Member {
+    fn discovered_entry(&self, found: &DiscoveredMember, discovery: &Discovery) -> Member {
         let why = match self.presumed_entry(found) {
             Ok(member) if found.host.as_ref() == Some(&member.host) => return member,
+            _ if self.etcd.discovery.is_some() => return found.without_host(discovery),
             Ok(Member { host, data_dir, .. }) => {
                 format!(
                     "{host} has not shown it as a voter with its data in {}",
@@ -221,26 +221,41 @@ impl Cluster {
     /// The entry that a discovered member gets if the host with its address shows its data, or why it can get none.
     pub fn presumed_entry(&self, found: &DiscoveredMember) -> Result<Member, String> {
         let name = &found.name;
-        if !self.etcd.has_host_access() {
-            return Err("it is not one of the listed pods".into());
-        }
-        let hosts = self.hosts.iter().map(|(name, host)| (name, host.address.as_deref()));
-        let host = address::machine_of(&found.peer, hosts).map_err(|why| match why {
-            NoMachine::Unmatched => "no entry of `hosts` matches its address".to_owned(),
-            NoMachine::Ambiguous(hosts) => format!("the hosts {hosts} share its address"),
-        })?;
-        if let Some(other) = self.etcd.members.iter().find(|other| other.host == *host) {
+        let host = self.presumed_host(found)?;
+        if let Some(other) = self.etcd.members.iter().find(|other| other.host == host) {
             return Err(format!("{host} has its address, but is the host of {}", other.name));
         }
         // A member whose name is ambiguous or unsafe is known by its ID, under which it could not rejoin.
-        if self.member(name.as_str()).is_some() || name.as_str() == found.id.to_string() {
+        let is_taken = self.member(name.as_str()).is_some_and(|other| other.peer != found.peer);
+        if is_taken || name.as_str() == found.id.to_string() {
             return Err("its name is invalid, or is also that of another member".into());
         }
         let template = self.etcd.member_template.as_ref().and_then(|it| it.for_member(name));
         let MemberTemplate { data_dir, wal_dir, service } =
             template.ok_or("`etcd.data_dir` and `etcd.service` are not both set")?;
-        let member = found.without_host(&Discovery::default());
-        Ok(Member { host: host.clone(), data_dir, wal_dir, service, ..member })
+        let member = found.without_host(&self.etcd.discovery_settings());
+        Ok(Member { host, data_dir, wal_dir, service, ..member })
+    }
+
+    fn presumed_host(&self, found: &DiscoveredMember) -> Result<HostName, String> {
+        if self.etcd.member_agents().is_some() {
+            let host = HostName::from(found.name.as_str());
+            if self.hosts.contains_key(&host) {
+                return Err(format!(
+                    "`hosts` lists {host}, which would be the name of its agent's host"
+                ));
+            }
+            let transport = self.etcd.inbound_transport(&found.peer);
+            return transport.map(|_| host).ok_or("its peer URL has no IP address".into());
+        }
+        if !self.etcd.has_host_access() {
+            return Err("it is not one of the listed pods".into());
+        }
+        let hosts = self.hosts.iter().map(|(name, host)| (name, host.address.as_deref()));
+        address::machine_of(&found.peer, hosts).cloned().map_err(|why| match why {
+            NoMachine::Unmatched => "no entry of `hosts` matches its address".to_owned(),
+            NoMachine::Ambiguous(hosts) => format!("the hosts {hosts} share its address"),
+        })
     }
 }
 

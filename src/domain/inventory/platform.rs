@@ -26,12 +26,11 @@ pub enum PlatformCapability {
     ReadData,
     /// Run commands and edit files on the members' hosts.
     HostAccess,
+    /// Do what the others allow, but only in playbooks that repair members, without a rebuild.
+    RepairMembers,
 }
 
 impl PlatformCapability {
-    /// All capabilities.
-    pub const ALL: [Self; 3] = [Self::ControlMembers, Self::ReadData, Self::HostAccess];
-
     /// The name used in expressions and in messages for the authors of playbooks.
     pub fn label(self) -> &'static str {
         self.into()
@@ -43,6 +42,7 @@ impl PlatformCapability {
             Self::ControlMembers => "start or stop members",
             Self::ReadData => "read the members' data",
             Self::HostAccess => "run commands on the members' hosts",
+            Self::RepairMembers => "repair single members",
         }
     }
 }
@@ -71,7 +71,11 @@ pub const ENDPOINTS_LAYOUT: &str = "endpoints";
 
 const COMMANDS: PlatformProperties = PlatformProperties {
     layout: "hosts",
-    capabilities: &PlatformCapability::ALL,
+    capabilities: &[
+        PlatformCapability::ControlMembers,
+        PlatformCapability::ReadData,
+        PlatformCapability::HostAccess,
+    ],
     has_service_file: false,
     stops_any_member: true,
 };
@@ -89,6 +93,29 @@ const ENDPOINTS: PlatformProperties = PlatformProperties {
     has_service_file: false,
     stops_any_member: false,
 };
+
+const ENDPOINTS_WITH_AGENTS: PlatformProperties =
+    PlatformProperties { capabilities: &[PlatformCapability::RepairMembers], ..ENDPOINTS };
+
+/// What a playbook or an action needs from the members' platform.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlatformNeeds {
+    /// The capabilities without which it cannot do its work.
+    pub capabilities: Vec<PlatformCapability>,
+    /// Whether [`PlatformCapability::RepairMembers`] can stand in for them.
+    pub is_member_repair: bool,
+}
+
+impl PlatformNeeds {
+    /// The needed capabilities that a platform lacks.
+    pub(crate) fn missing(
+        &self,
+        has: impl Fn(PlatformCapability) -> bool,
+    ) -> Vec<PlatformCapability> {
+        let is_covered = self.is_member_repair && has(PlatformCapability::RepairMembers);
+        self.capabilities.iter().copied().filter(|need| !is_covered && !has(*need)).collect()
+    }
+}
 
 /// The capabilities of a layout, for records from before 0.3.0, which store only the layout.
 pub(crate) fn capabilities_of_stored_layout(layout: &str) -> &'static [PlatformCapability] {
@@ -112,8 +139,8 @@ impl Etcd {
     /// The first member's platform. All members have the same layout and capabilities. A cluster without etcd counts as
     /// one on hosts.
     fn platform(&self) -> PlatformProperties {
-        if self.discovery.is_some() {
-            return ENDPOINTS;
+        if let Some(discovery) = &self.discovery {
+            return if discovery.agents.is_some() { ENDPOINTS_WITH_AGENTS } else { ENDPOINTS };
         }
         self.members.first().map_or(COMMANDS, |member| member.service.platform())
     }
@@ -129,9 +156,8 @@ impl Etcd {
     }
 
     /// A message such as "needs the capability `read_data`, which …" if the platform lacks any of `needs`.
-    pub fn why_incapable(&self, needs: &[PlatformCapability]) -> Option<String> {
-        let mut missing = needs.to_vec();
-        missing.retain(|need| !self.capabilities().contains(need));
+    pub fn why_incapable(&self, needs: &PlatformNeeds) -> Option<String> {
+        let missing = needs.missing(|need| self.capabilities().contains(&need));
         (!missing.is_empty()).then(|| {
             format!(
                 "needs {}, which the layout `{}` lacks",
@@ -144,6 +170,17 @@ impl Etcd {
     /// Whether every member runs on a host that quorate can reach, including those that were discovered.
     pub fn has_access_to_all_hosts(&self) -> bool {
         self.has_host_access() && self.members.iter().all(super::Member::has_host)
+    }
+
+    /// Whether quorate reads and repairs members on their hosts, even if it may do nothing else there.
+    pub fn reaches_member_hosts(&self) -> bool {
+        self.has_host_access() || self.member_agents().is_some()
+    }
+
+    /// Whether quorate can start and stop the members that have a host or a pod.
+    pub fn controls_members(&self) -> bool {
+        self.reaches_member_hosts()
+            || self.capabilities().contains(&PlatformCapability::ControlMembers)
     }
 
     /// Whether the listed members run on hosts that quorate can reach.

@@ -33,7 +33,11 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
             discovery: None,
             tls: None,
             auth: None,
-            tools: EtcdToolPaths { etcdutl: "etcdutl".into(), etcd: "etcd".into() },
+            tools: EtcdToolPaths {
+                etcdutl: "etcdutl".into(),
+                etcd: "etcd".into(),
+                is_from_image: false,
+            },
             write_rate_max: Some(0),
             backups: Backups::defaults_for_dir("/backups"),
             allow: Vec::new(),

@@ -27,7 +27,7 @@ pub fn host_template_applies(cluster: &Cluster, name: &str, node: &Node) -> bool
         Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) => {
             argv.iter().any(|argument| argument.contains(ADDRESS_PLACEHOLDER))
         }
-        Transport::Local => return false,
+        Transport::Local | Transport::Inbound(_) => return false,
     };
     let is_reachable = node.can_run_agent && (!needs_address || first_ip_address(node).is_some());
     if node.is_locked_down && !cluster.has_node_power() {

@@ -278,6 +278,8 @@ pub struct ActionSpec {
     pub optional_permissions: Vec<RequiredRbacRule>,
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
+    /// Whether [`PlatformCapability::RepairMembers`] is enough too.
+    pub is_for_member_repair: bool,
     /// The default timeout of one attempt.
     pub timeout: Duration,
 }
@@ -335,6 +337,7 @@ impl ActionSpec {
             title: None,
             optional_permissions: Vec::new(),
             capabilities: &[],
+            is_for_member_repair: false,
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }
     }

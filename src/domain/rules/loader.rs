@@ -55,7 +55,7 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
         drop_mismatched_optional_rungs(response, spans, &loader.callees.parsed, &mut sinks[*file]);
         for rung in &mut response.ladder {
             if let Some(playbook) = loader.callees.parsed.get(&rung.playbook) {
-                rung.needed_capabilities = playbook.needed_capabilities(catalogue);
+                rung.platform_needs = playbook.platform_needs(catalogue);
             }
         }
     }

@@ -12,7 +12,10 @@ use super::{
 use crate::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
-    inventory::{Cluster, Mode, Triggers, platform::PlatformCapability},
+    inventory::{
+        Cluster, Mode, Triggers,
+        platform::{PlatformCapability, PlatformNeeds},
+    },
 };
 
 mod definitions;
@@ -380,7 +383,7 @@ pub struct Rung {
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
     pub(crate) definitions: Vec<Definition>,
     /// The platform capabilities that the playbook needs. The loader sets them once it has parsed the playbooks.
-    pub(crate) needed_capabilities: Vec<PlatformCapability>,
+    pub(crate) platform_needs: PlatformNeeds,
 }
 
 /// An override's change to a rung's mode.
@@ -414,9 +417,8 @@ impl Rung {
         let Some(present) = etcd.and_then(|etcd| etcd.get("capabilities")?.as_list()) else {
             return Vec::new();
         };
-        let mut missing = self.needed_capabilities.clone();
-        missing.retain(|need| present.iter().all(|one| one.as_str() != Some(need.label())));
-        missing
+        self.platform_needs
+            .missing(|need| present.iter().any(|one| one.as_str() == Some(need.label())))
     }
 
     /// Whether `when` is true or omitted, and the platform has the capabilities that the playbook needs. An optional

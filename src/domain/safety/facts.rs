@@ -165,7 +165,7 @@ impl<'a> SafetyCheckInput<'a> {
     /// Whether the members' hosts can be read. Otherwise a check may rely only on etcd's API and on the run's own
     /// steps.
     pub(super) fn has_host_access(&self) -> bool {
-        self.cluster.etcd.has_host_access()
+        self.cluster.etcd.reaches_member_hosts()
     }
 
     /// An inconclusive result, with the command that shows what is missing.

@@ -44,7 +44,7 @@ pub(crate) fn checks_before_action(
         ..CheckSubject::from_args(&call.args)
     };
     let StepKind::Action(action) = &located.step.kind else { return (Vec::new(), subject) };
-    let has_host_access = cluster.etcd.has_host_access();
+    let has_host_access = cluster.etcd.reaches_member_hosts();
     let step =
         PendingAction { run, history, step: located.step, action, call, role, has_host_access };
     let mut checks = step.action_checks();

@@ -16,7 +16,7 @@ use quorate_domain::{
     },
     host::power::PowerState,
     incident::{Incident, reason::Reason},
-    inventory::{Mode, platform::PlatformCapability},
+    inventory::Mode,
     rules::response::Response,
     run::event::Outcome,
 };
@@ -301,12 +301,7 @@ impl Advisor<'_> {
         }
         if let ProblemSubject::Member(name) = &problem.subject
             && problem.kind == ProblemKind::MemberDown
-            && !self
-                .cell
-                .inventory()
-                .etcd
-                .capabilities()
-                .contains(&PlatformCapability::ControlMembers)
+            && !self.cell.inventory().etcd.controls_members()
         {
             let text = format!(
                 "quorate has only the endpoints of this cluster. Start {name} yourself, or replace it if its data \

@@ -1,8 +1,10 @@
 //! `quorate agent`, which performs the server's requests on a remote host.
 //!
-//! The agent is started by ssh, or by the command in the inventory, and communicates over standard input and output. It
+//! The agent is started by ssh, by the command in the inventory or by [`dial`], and communicates over standard input and output. It
 //! accepts a fixed list of request types, not shell commands. It is not a daemon: when the connection closes or stays
 //! silent, it stops its work and exits.
+
+pub mod dial;
 
 use std::{collections::BTreeMap, io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 

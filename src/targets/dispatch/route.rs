@@ -35,7 +35,7 @@ use quorate_domain::{
         id::{HostName, MemberName},
         text,
     },
-    inventory::Cluster,
+    inventory::{Cluster, Transport, platform::PlatformNeeds},
     rules::{
         action::{
             Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus, OnResume,
@@ -253,15 +253,25 @@ async fn probe_locally(
 /// The host on which the call must run, if it is remote. Fails if the platform lacks a capability that the call needs.
 fn remote_host(on: ActionContext<'_>) -> Result<Option<&HostName>, Failure> {
     let action = find_action(on.call)?;
-    if let Some(why) = on.cluster.etcd.why_incapable(action.spec.capabilities) {
+    let refuse = |why: &str| {
         let message = format!("{} {why}", on.call.action);
-        return Err(Failure::new(ErrorKind::Invalid, message).before_any_change());
+        Err(Failure::new(ErrorKind::Invalid, message).before_any_change())
+    };
+    let is_member_repair = action.spec.is_for_member_repair;
+    let needs = PlatformNeeds { capabilities: action.spec.capabilities.to_vec(), is_member_repair };
+    if let Some(why) = on.cluster.etcd.why_incapable(&needs) {
+        return refuse(&why);
     }
     if !action.runs_on_member_host {
         return Ok(None);
     }
     let host = on.host()?;
-    Ok(remote_transport(on.cluster, host).map(|_| host))
+    match remote_transport(on.cluster, host) {
+        Some(Transport::Inbound(_)) if !is_member_repair => {
+            refuse("cannot run through `etcd.agents`, which only repair members")
+        }
+        transport => Ok(transport.map(|_| host)),
+    }
 }
 
 /// Restores access to a pod's volume, because the helper pod may have been evicted or the volume may have been missing

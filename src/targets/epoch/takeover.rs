@@ -86,7 +86,7 @@ pub(crate) async fn failed_epoch_checks(cluster: &Cluster) -> Vec<Finding> {
 /// Sends the epoch to every host. A host that does not answer learns it from its next mutating request.
 async fn raise_epoch_on_hosts(leader: &dyn ShardLeader, cluster: &Cluster) -> Vec<Finding> {
     // The agents of a StatefulSet exist only while a step needs them.
-    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting_cluster.is_none());
+    let hosts = cluster.host_names().filter(|_| cluster.hosting_cluster.is_none());
     let raised = hosts.map(async |host| {
         let request = RaiseEpoch(leader.stamp(&cluster.name));
         match request_on_host(cluster, host, request, cluster.probe_timeout).await.ok()? {

@@ -295,6 +295,26 @@ impl<'a> Survey<'a> {
     }
 }
 
+/// The entry on which `doctor` tries the members' agents, whether or not a probe has confirmed their hosts. Also
+/// returns a finding for each member that can have none.
+pub(crate) fn presume_agent_hosts(
+    configured: &Cluster,
+    found: &DiscoveredMembers,
+) -> (Cluster, Vec<Finding>) {
+    let (mut entry, mut findings) = (configured.with_discovered_members(found), Vec::new());
+    let of_agents = found.members.iter().filter(|_| configured.etcd.member_agents().is_some());
+    for found in of_agents {
+        match configured.presumed_entry(found) {
+            Ok(member) => entry.insert_member(member),
+            Err(why) => {
+                let text = format!("quorate cannot repair {}, because {why}.", found.name);
+                findings.push(Finding::new(Capability::Host, &found.name, Err(text)));
+            }
+        }
+    }
+    (entry, findings)
+}
+
 /// The members in a probe's list that have started, and that the configured entry does not list.
 pub(crate) fn unlisted_members<'a>(
     configured: &'a Cluster,
@@ -321,8 +341,8 @@ pub(crate) async fn merge_survey(
             .retain(|found| unlisted(found.id).is_some() && !configured.lists_address_of(found));
     }
     let mut merged = known.with_listed(&configured.etcd.discovery_settings(), surveyed);
-    for index in 0..merged.members.len() {
-        let (found, entry) = (&merged.members[index], configured.with_discovered_members(&merged));
+    let entry = configured.with_discovered_members(&merged);
+    let confirm = async |found: &DiscoveredMember| {
         // A learner gets no host, or quorate would promote it while its owner is still at work.
         let is_voter = unlisted(found.id).is_some_and(|listed| !listed.learner);
         let is_new = known.members.iter().all(|old| old.id != found.id);
@@ -330,13 +350,15 @@ pub(crate) async fn merge_survey(
             .members
             .values()
             .any(|one| one.client.value().is_some_and(|status| status.member_id == found.id));
-        if is_voter
-            && let Ok(presumed) = entry.presumed_entry(found)
-            && (is_serving || (is_new && answers_now(&entry, found).await))
-            && has_data_of(entry, &presumed, found.id).await
-        {
-            merged.members[index].host = Some(presumed.host);
-        }
+        let presumed = entry.presumed_entry(found).ok().filter(|_| is_voter)?;
+        let is_confirmed = (is_serving || (is_new && answers_now(&entry, found).await))
+            && has_data_of(entry.clone(), &presumed, found.id).await;
+        is_confirmed.then_some(presumed.host)
+    };
+    let confirmations: Vec<_> = merged.members.iter().map(&confirm).collect();
+    let hosts = join_all(confirmations).await;
+    for (found, host) in merged.members.iter_mut().zip(hosts) {
+        found.host = host.or(found.host.take());
     }
     merged
 }
@@ -349,7 +371,7 @@ async fn answers_now(cluster: &Cluster, member: &DiscoveredMember) -> bool {
 
 /// Whether the directories of a presumed entry hold the WAL of the member `id`.
 async fn has_data_of(mut entry: Cluster, presumed: &Member, id: EtcdId) -> bool {
-    entry.etcd.members.insert(0, presumed.clone());
+    entry.insert_member(presumed.clone());
     let (question, limit) = (ReadDataState(presumed.name.clone()), entry.probe_timeout);
     let data = request_on_host(&entry, &presumed.host, question, limit.min(BRIEF_PROBE_TIMEOUT));
     Box::pin(data).await.is_ok_and(|data| data.owner == Some(id))

@@ -7,6 +7,7 @@ pub(crate) mod actions;
 mod connections;
 pub(crate) mod detect;
 pub(crate) mod identity;
+pub(crate) mod image_tools;
 pub(crate) mod kubeadm_pki;
 pub(crate) mod node;
 pub(crate) mod process;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     actions::fencing::mask::is_masked_or_blocked,
     connections::{clients, port},
+    image_tools,
     process::member_flags,
     remote::HostRequest,
     service,
@@ -142,6 +143,15 @@ impl HostRequest for ReadProcess {
         .await?;
         if self.clients {
             process.clients = clients::describe_clients(cluster, member, process.pid).await;
+        }
+        // Follow upgrades of etcd. The probe does not wait, and the `tools` check reports a failure.
+        if self.clients && cluster.etcd.tools.is_from_image {
+            let (member, pid, to) = (member.clone(), process.pid, cluster.etcd.tools.etcd.clone());
+            tokio::spawn(async move {
+                let at = to.clone();
+                let update = move |_: &_| image_tools::update_copy(&member, pid, &to);
+                files::blocking_read_with_timeout(&at, limit, update).await
+            });
         }
         Ok(Some(process))
     }

@@ -7,6 +7,7 @@ pub(crate) mod dns;
 pub(crate) mod error_chain;
 pub mod expiry;
 pub mod http;
+pub mod listener;
 pub(crate) mod liveness;
 pub(crate) mod peer;
 pub(crate) mod pinned;

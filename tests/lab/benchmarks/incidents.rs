@@ -17,6 +17,7 @@ use crate::{
     harness::HostNamespaces,
 };
 
+mod chart;
 mod fleet;
 mod members;
 mod nodes;
@@ -141,6 +142,7 @@ fn of_one_case() {
         "one-killed" => (3, members::one_killed),
         "nospace" => (3, members::no_space),
         "torn-wal" => (3, members::torn_wal),
+        "chart-member" => (3, chart::member_destroyed),
         "kubelet" => (1, nodes::kubelet_stopped),
         "node-fenced" => (1, nodes::one_fenced),
         "node-attested" => (1, nodes::one_attested),

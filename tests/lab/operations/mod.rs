@@ -1,6 +1,7 @@
 //! Installing, reloading and upgrading quorate.
 
 pub(crate) mod helm;
+mod inbound_agents;
 mod listener;
 mod manifests;
 mod package;

@@ -159,7 +159,8 @@ fn inventory(etcd: &LabEtcd) -> Cluster {
         key_file: Some(certs.file("client", "key")),
     });
     let tools = LabTools::find();
-    cluster.etcd.tools = Paths { etcdutl: tools.etcdutl.clone(), etcd: tools.etcd.clone() };
+    cluster.etcd.tools =
+        Paths { etcdutl: tools.etcdutl.clone(), etcd: tools.etcd.clone(), is_from_image: false };
     cluster.etcd.backups.dir = etcd.dir().join("backups");
     cluster.control_targets.clear();
     cluster

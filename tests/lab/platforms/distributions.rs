@@ -32,8 +32,9 @@ struct Stack {
 impl Stack {
     /// Starts the stack, and a server with the preset's settings. The server runs outside the nodes, without Kubernetes.
     fn start_with_preset(etcd: &LabEtcd, preset: &str) -> (Self, LabQuorate) {
-        let (mut config, groups) =
-            render_settings(&format!("--set preset={preset},monitoring.release=stack"));
+        let (mut config, groups) = render_settings(&format!(
+            "--set preset={preset},monitoring.release=stack,agent.etcd.enabled=false"
+        ));
         let pager = RecordingRelay::start();
         let mut routes = stock_monitoring::alertmanager_config(&pager.url());
         routes["route"] =

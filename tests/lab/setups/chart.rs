@@ -2,7 +2,7 @@
 //! As on a stock kubeadm cluster, Prometheus cannot scrape etcd.
 //!
 //! The API server has an etcd of its own, so that it outlasts the faults. `operations::helm::kubeadm` runs the same preset in
-//! a real pod.
+//! a real pod, with the agents that this set-up lacks.
 
 use std::{path::PathBuf, process::Command, slice};
 
@@ -68,7 +68,7 @@ fn run_case(test: &str, has_own_rules: bool, case: impl FnOnce(&Operator<'_>, &F
         let monitoring = MonitoringStack::start(&[("app", slice::from_ref(&app.url))], routes);
         let mut release = ChartRelease::render(
             &kubernetes,
-            "--set preset=kubeadm",
+            "--set preset=kubeadm,agent.etcd.enabled=false",
             has_own_rules.then_some(&own_rules),
             (&monitoring.prometheus, &monitoring.alertmanager),
         );

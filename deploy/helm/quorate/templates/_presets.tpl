@@ -1,4 +1,5 @@
-{{/* What each preset knows. `etcd.tls` has the files of a client on the nodes with `etcd.nodeLabel`. */}}
+{{/* What each preset knows. `etcd.tls` has the files of a client on the nodes with `etcd.nodeLabel`.
+`etcd.members` says where the agents find a member, if they can repair one. */}}
 {{- define "quorate.presets" -}}
 kubeadm:
   agent: true
@@ -8,6 +9,10 @@ kubeadm:
       ca_file: /etc/kubernetes/pki/etcd/ca.crt
       cert_file: /etc/kubernetes/pki/apiserver-etcd-client.crt
       key_file: /etc/kubernetes/pki/apiserver-etcd-client.key
+    members:
+      pki: /etc/kubernetes/pki/etcd
+      data_dir: /var/lib/etcd
+      service: {static_pod: /etc/kubernetes/manifests/etcd.yaml}
 k3s:
   agent: true
   services: {kubelet: k3s-agent.service, runtime: k3s-agent.service}
@@ -51,7 +56,8 @@ managed:
 
 {{/*
 Completes .Values in place from `preset` and `monitoring.release`. Every template that reads what they change calls it first.
-.Values.resolved then holds what has no value of its own: `etcd` (the preset's, if it is used) and `journalNode`.
+.Values.resolved then holds what has no value of its own: `etcd` (the preset's, if it is used), `agentPort` (if the
+agents repair members) and `journalNode`.
 */}}
 {{- define "quorate.resolve" -}}
 {{- if not .Values.resolved -}}
@@ -123,6 +129,7 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{/* Runs the server beside an etcd member, where it can read that node's client credentials. */}}
 {{- define "quorate.resolveEtcd" -}}
 {{- $etcd := .Values.resolved.etcd -}}
+{{- include "quorate.resolveMemberRepair" . -}}
 {{- $section := dict "endpoints" (list "https://127.0.0.1:2379") "tls" dict -}}
 {{- range $key, $_ := $etcd.tls }}{{ $_ := set $section.tls $key (print "/etc/quorate/etcd/" $key) }}{{ end -}}
 {{- $_ := merge $section (pick $etcd "distribution" "scrape_port") -}}
@@ -151,6 +158,23 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- include "quorate.requireNode" (list . (dict "key" $etcd.nodeLabel "operator" "Exists")) -}}
 {{- include "quorate.tolerate" (list . "node-role.kubernetes.io/control-plane" "node-role.kubernetes.io/master" "node-role.kubernetes.io/etcd" "CriticalAddonsOnly") -}}
 {{- if .Values.resolved.isOnline }}{{ include "quorate.checkPodSecurity" . }}{{ end -}}
+{{- end }}
+
+{{/* Lets the agents repair etcd's members. Endpoints of the user's own may lead to an etcd outside the nodes. */}}
+{{- define "quorate.resolveMemberRepair" -}}
+{{- $members := .Values.resolved.etcd.members -}}
+{{- $settings := .Values.agent.etcd | default dict -}}
+{{- include "quorate.setDefault" (list $settings "enabled" (not (.Values.cluster.etcd).endpoints)) -}}
+{{- if and $members .Values.agent.enabled $settings.enabled -}}
+  {{- $port := $settings.port | default 9913 | int -}}
+  {{- $_ := set .Values.resolved "agentPort" $port -}}
+  {{- $section := merge (omit $members "pki") (dict "agents" (dict "listen" (printf "[::]:%d" $port))) -}}
+  {{- $_ := merge .Values.cluster (dict "etcd" $section) -}}
+  {{- /* A node whose member is down seems unreachable. An eviction would take effect in the middle of its repair. */ -}}
+  {{- range list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" -}}
+    {{- $_ := set $.Values "tolerations" (append ($.Values.tolerations | default list) (dict "key" . "operator" "Exists" "effect" "NoExecute")) -}}
+  {{- end -}}
+{{- end -}}
 {{- end }}
 
 {{/* Fails if Pod Security admission would refuse a pod that mounts the node's files. Helm would report success. */}}

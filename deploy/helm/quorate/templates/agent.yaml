@@ -20,7 +20,8 @@ metadata:
   labels: {pod-security.kubernetes.io/enforce: privileged}
 ---
 {{- end }}
-# The pods are idle and listen on no port. quorate starts the agent in one through the exec API.
+# The pods listen on no port. quorate starts the agent in one through the exec API, except that the pods beside etcd's
+# members connect to quorate: an exec needs the node's API server, which needs that member.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {{- include "quorate.agentMetadata" . | nindent 2 }}
@@ -37,6 +38,9 @@ spec:
       automountServiceAccountToken: false
       hostPID: true
       hostNetwork: true
+      {{- if .Values.resolved.agentPort }}
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       {{- pick .Values.agent "priorityClassName" "nodeSelector" "tolerations" | toYaml | nindent 6 }}
       affinity: {{- include "quorate.agentAffinity" . | nindent 8 }}
       {{- with .Values.agent.extraVolumes }}
@@ -52,7 +56,17 @@ spec:
         - name: agent
           image: {{ include "quorate.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- with .Values.resolved.agentPort }}
+          command:
+            - quorate
+            - dial
+            - --host={{ include "quorate.fullname" $ }}-agents.{{ $.Release.Namespace }}.svc
+            - --port={{ . }}
+            - --pki=/proc/1/root{{ $.Values.resolved.etcd.members.pki }}
+            - quorate-agent
+          {{- else }}
           command: [sleep, infinity]
+          {{- end }}
           securityContext: {privileged: true, runAsUser: 0, readOnlyRootFilesystem: true}
           resources: {{- toYaml .Values.agent.resources | nindent 12 }}
           {{- with .Values.agent.extraVolumeMounts }}

@@ -26,3 +26,18 @@ metadata:
 spec: {{- include "quorate.serviceSpec" . | nindent 2 }}
   publishNotReadyAddresses: true
   {{- end }}
+{{- with .Values.resolved.agentPort }}
+---
+# Gives the agents the address of every replica. A replica on a node without an API server does not count as ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "quorate.fullname" $ }}-agents
+  namespace: {{ quote $.Release.Namespace }}
+  labels: {{- set (include "quorate.labels" $ | fromYaml) "app.kubernetes.io/name" "quorate-agents" | toYaml | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "quorate.selector" $ | nindent 4 }}
+  ports: [{name: agents, port: {{ . }}, targetPort: agents}]
+{{- end }}

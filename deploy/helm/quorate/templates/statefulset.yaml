@@ -63,6 +63,9 @@ spec:
           {{- end }}
           ports:
             - {name: http, containerPort: 9912}
+            {{- with .Values.resolved.agentPort }}
+            - {name: agents, containerPort: {{ . }}}
+            {{- end }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           livenessProbe:
             httpGet: {path: /-/healthy, port: http{{ if (.Values.config.tls).cert_file }}, scheme: HTTPS{{ end }}}

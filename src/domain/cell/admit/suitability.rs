@@ -25,7 +25,7 @@ pub(in crate::cell) fn why_unsuitable(
     catalogue: &Catalogue,
 ) -> Option<String> {
     why_layout_is_unsuitable(playbook, cluster).or_else(|| {
-        let why = cluster.etcd.why_incapable(&playbook.needed_capabilities(catalogue))?;
+        let why = cluster.etcd.why_incapable(&playbook.platform_needs(catalogue))?;
         let advice = if cluster.etcd.stateful_set().is_some() {
             "The playbooks for a StatefulSet have names that end in `-statefulset` or `-pod`"
                 .to_owned()
@@ -108,12 +108,12 @@ pub(in crate::cell) fn skipped_rungs_note(
     let missing: Vec<_> =
         missing.into_iter().map(|it| format!("cannot {}", it.ability())).collect();
     (!missing.is_empty()).then(|| {
-        format!(
-            "With the layout `{}`, quorate {}, so it skipped some playbooks. {}.",
-            cluster.etcd.layout(),
-            text::list(missing),
-            doctor_advice(cluster)
-        )
+        let limit = if cluster.etcd.member_agents().is_some() {
+            "Through its agents, quorate repairs only single members".to_owned()
+        } else {
+            format!("With the layout `{}`, quorate {}", cluster.etcd.layout(), text::list(missing))
+        };
+        format!("{limit}, so it skipped some playbooks. {}.", doctor_advice(cluster))
     })
 }
 
@@ -157,7 +157,8 @@ pub fn describe_etcd_repairs(
         let is_backup = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().iter().any(|call| call.traits.has_measurements);
         let is_listed = if is_backup {
-            playbook.may_be_scheduled() && playbook.needed_capabilities(catalogue).is_empty()
+            playbook.may_be_scheduled()
+                && playbook.platform_needs(catalogue).capabilities.is_empty()
         } else {
             rungs.contains(&playbook.name)
         };

@@ -79,7 +79,11 @@ impl Cell {
     }
 
     /// Why a plan needs approval in any mode: it would stop a member, or move its data, that no operator has listed.
+    /// With `etcd.agents` no member is listed, and the policy decides.
     pub(in crate::cell) fn reason_to_ask_for_discovered(&self, plan: &Plan) -> Option<String> {
+        if self.inventory().etcd.member_agents().is_some() {
+            return None;
+        }
         let is_named = |name: &MemberName| {
             let params = plan.params.values();
             let mut values =

@@ -46,6 +46,12 @@ impl ActionSpec {
         Self { capabilities, ..self }
     }
 
+    /// Marks the action as one that the repair of a single member needs, so that `etcd.agents` allows it.
+    #[must_use]
+    pub fn for_member_repair(self) -> Self {
+        Self { is_for_member_repair: true, ..self }
+    }
+
     /// Names the action that rolls this one back.
     #[must_use]
     pub fn undone_by(self, action: &'static str) -> Self {

@@ -30,7 +30,7 @@ records! {
         bucket: Str => etcd.backups.s3.as_ref().map(|s3| &s3.bucket);
         /// What the members' platform lets quorate do. `control_members`: start, stop and block members, and set their
         /// join arguments. `read_data`: inspect, copy and move data directories. `host_access`: run commands and edit
-        /// files on the members' hosts.
+        /// files on the members' hosts. `repair_members`: with `etcd.agents`, start, restart and replace members.
         capabilities: List(&Word(PlatformCapability::VARIANTS)) => capabilities_value(etcd.capabilities());
         /// How the etcd members are deployed.
         layout: Word(LAYOUTS) => etcd.layout();

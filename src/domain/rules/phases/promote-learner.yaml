@@ -4,12 +4,12 @@ steps:
     # Restoring the manifest restarts a static pod. That is harmless for a learner, but would cost a two-voter cluster
     # its quorum.
     - name: own_manifest
-      when: 'cluster.etcd.layout == "static_pods"'
+      when: 'cluster.etcd.layout == "static_pods" || "repair_members" in cluster.etcd.capabilities'
       host.service.reset_args: {member: "${params.member}"}
 
     # etcd would also promote a learner that is down.
     - name: serves_again
-      when: 'cluster.etcd.layout == "static_pods"'
+      when: 'cluster.etcd.layout == "static_pods" || "repair_members" in cluster.etcd.capabilities'
       wait:
         until: 'etcd.members[params.member].serving'
         for: 1s

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::model::{ActionCall, OnError, Playbook, Step, StepKind};
+use super::model::{ActionCall, DestructionLevel, OnError, Playbook, Step, StepKind};
 use crate::{
-    inventory::platform::PlatformCapability,
+    inventory::platform::{PlatformCapability, PlatformNeeds},
     rules::{action::Catalogue, expr::Expr, playbook::model::nested_steps},
 };
 
@@ -15,8 +15,11 @@ impl Playbook {
     /// have `when` or `on_error: continue`, with one exception: a playbook that controls members only through their
     /// hosts is meant for hosts, even if each such call is optional. A call that is not counted fails if a run reaches
     /// it without the capability.
-    pub fn needed_capabilities(&self, catalogue: &Catalogue) -> Vec<PlatformCapability> {
+    pub fn platform_needs(&self, catalogue: &Catalogue) -> PlatformNeeds {
         let has_pod_steps = self.action_calls().into_iter().any(is_for_pods);
+        let uses_kubernetes =
+            self.action_calls().iter().any(|it| it.action.starts_with("kubernetes."));
+        let mut is_member_repair = self.destroys != DestructionLevel::Data && !uses_kubernetes;
         let mut all = BTreeSet::new();
         for (call, is_optional) in
             calls_on_every_platform(&self.steps, /* in_optional_step */ false)
@@ -25,9 +28,13 @@ impl Playbook {
             let controls_members = spec.capabilities.contains(&PlatformCapability::ControlMembers);
             if !is_optional || (controls_members && !has_pod_steps) {
                 all.extend(spec.capabilities.iter().copied());
+                is_member_repair &= spec.capabilities.is_empty() || spec.is_for_member_repair;
             }
         }
-        all.into_iter().collect()
+        PlatformNeeds {
+            is_member_repair: is_member_repair && !all.is_empty(),
+            capabilities: all.into_iter().collect(),
+        }
     }
 }
 

@@ -555,7 +555,7 @@ fn parse_rung(
         runs_once,
         with: params,
         definitions,
-        needed_capabilities: Vec::new(),
+        platform_needs: crate::inventory::platform::PlatformNeeds::default(),
     })
 }
 

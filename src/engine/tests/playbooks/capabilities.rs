@@ -78,7 +78,11 @@ fn conditions_limit_derived_needs() {
     ] {
         let (loaded, found) = rules::load(&[("p.yaml".into(), playbook("p", &step))], &catalogue());
         assert!(!rules::has_errors(&found), "{found:#?}");
-        assert_eq!(loaded.playbooks["p"].needed_capabilities(&catalogue()).len(), count, "{step}");
+        assert_eq!(
+            loaded.playbooks["p"].platform_needs(&catalogue()).capabilities.len(),
+            count,
+            "{step}"
+        );
     }
 }
 

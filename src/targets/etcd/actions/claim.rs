@@ -21,6 +21,7 @@ pub(super) fn claim_cluster_action() -> Action {
          run holds a claim, including a run of another quorate server.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![optional_arg(
         "given_up",
         ArgType::list(ArgType::Text),
@@ -43,7 +44,8 @@ pub(super) fn unclaim_cluster_action() -> Action {
         OnResume::Rerun,
         "Removes the claim that this run made with `etcd.claim`.",
     )
-    .needs_capabilities(&[PlatformCapability::ReadData]);
+    .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair();
     Action::new(spec, unclaim_cluster).with_commands(|on| {
         vec![format!("rm {}", claims::claim_file_locations(on.cluster, on.call.run).join(" "))]
     })

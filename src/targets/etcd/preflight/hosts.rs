@@ -9,6 +9,7 @@ use crate::{
     Toolset, Toolsets,
     etcd::snapshot::etcdutl::toolset,
     host::{
+        image_tools,
         remote::{HostRequest, remote_transport, request_on_host},
         storage::{
             files::{blocking_read_with_timeout, exists},
@@ -77,7 +78,11 @@ async fn toolset_for(
     own: &[MemberName],
     limit: Duration,
 ) -> Result<Toolset, String> {
+    let own: Vec<&Member> = own.iter().filter_map(|name| cluster.member(name.as_str())).collect();
     let etcd = &cluster.etcd.tools.etcd;
+    if let Some(member) = own.first().filter(|_| cluster.etcd.tools.is_from_image) {
+        image_tools::require_copy(member, etcd, limit).await.map_err(|failure| failure.message)?;
+    }
     let at = etcd.clone();
     let is_there =
         blocking_read_with_timeout(etcd, limit, move |_| Ok(at.metadata().is_ok())).await;
@@ -85,7 +90,6 @@ async fn toolset_for(
         return Err(format!("etcd was not found at {} (`etcd.tools.etcd`)", etcd.display()));
     }
     let tools = toolset(cluster).await.map_err(|failure| failure.message)?;
-    let own: Vec<&Member> = own.iter().filter_map(|name| cluster.member(name.as_str())).collect();
     let found = mounts::rename_obstacles(cluster, &own, limit).await;
     if found.is_empty() { Ok(tools) } else { Err(found.join("; ")) }
 }

@@ -105,6 +105,9 @@ impl HostRequest for HostPreflightRequest {
             toolset = tools.as_ref().ok().cloned();
             let copies = if tools.is_ok() { copy_isolation_note().await } else { String::new() };
             let tools = tools.map(|tools| {
+                if cluster.etcd.tools.is_from_image {
+                    return format!("etcd {} from the member's image{copies}", tools.etcd.version);
+                }
                 format!("etcd {} and etcdutl {}{copies}", tools.etcd.version, tools.etcdutl.version)
             });
             let tools = tools.map_err(|problem| problem.why);
@@ -238,6 +241,10 @@ async fn member_findings(
         Finding::new(Capability::Data, name, data),
         Finding::new(Capability::Backups, name, room),
     ];
+    // kubeadm's first member always starts that way, so the mirror pods only cause a warning.
+    if cluster.etcd.tools.is_from_image {
+        return found;
+    }
     // A service that cannot be read has failed its first check already.
     let bootstraps = service::bootstrap::bootstrap_problem(member, limit).await.ok().flatten();
     found.extend(bootstraps.map(|why| Finding::new(Capability::Service, name, Err(why))));
@@ -252,7 +259,7 @@ pub(crate) async fn run_preflight_checks(
     at_rest: &[MemberName],
 ) -> Vec<Finding> {
     // A StatefulSet's helper pods exist only while a run needs them.
-    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting_cluster.is_none());
+    let hosts = cluster.host_names().filter(|_| cluster.hosting_cluster.is_none());
     let hosts = hosts.map(|host| host_findings(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| client_port_finding(cluster, member));
     let apis = join(
@@ -291,7 +298,7 @@ fn duplicate_machine_id_findings(cluster: &Cluster) -> Vec<Finding> {
     let mut first = BTreeMap::new();
     let mut found = Vec::new();
     for (host, machine) in
-        cluster.hosts.keys().filter_map(|host| Some((host, machine_identity(cluster, host)?)))
+        cluster.host_names().filter_map(|host| Some((host, machine_identity(cluster, host)?)))
     {
         let (other, boot) = *first.entry(machine.id).or_insert((host, machine.boot));
         if boot != machine.boot {

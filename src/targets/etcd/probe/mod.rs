@@ -219,7 +219,7 @@ fn summarize_hosts(
     members: &EvidenceByMember,
     free: &BTreeMap<HostName, u64>,
 ) -> impl Iterator<Item = (HostName, HostEvidence)> {
-    cluster.hosts.keys().map(|name| {
+    cluster.host_names().map(|name| {
         let reachable = is_reachable(name, members);
         let free_bytes = free.get(name).copied().filter(|_| reachable);
         let machine = machine_identity(cluster, name).filter(|_| cluster.hosting_cluster.is_none());
@@ -234,7 +234,7 @@ async fn free_bytes_by_host(
     cluster: &Cluster,
     limit: &impl Fn(&HostName) -> Duration,
 ) -> BTreeMap<HostName, u64> {
-    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting_cluster.is_none());
+    let hosts = cluster.host_names().filter(|_| cluster.hosting_cluster.is_none());
     let (far, near): (Vec<_>, Vec<_>) =
         hosts.partition(|name| remote_transport(cluster, name).is_some());
     let one = async |name: &HostName| {
@@ -442,7 +442,7 @@ impl MemberProbeContext<'_> {
     }
 
     async fn query_agent<Q: HostRequest>(self, question: Q) -> Result<Q::Answer, RequestFailure> {
-        if !self.cluster.etcd.has_host_access() || !self.member.has_host() {
+        if !self.cluster.etcd.reaches_member_hosts() || !self.member.has_host() {
             let detail = "the member has no host that quorate can probe";
             return Err(RequestFailure::new(UnknownReadingCause::NotConfigured, detail));
         }

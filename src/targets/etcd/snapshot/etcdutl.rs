@@ -27,7 +27,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::health::versions::check_force_new_cluster,
+    etcd::health::versions::{MEMBER_IMAGE_VERSION, check_force_new_cluster},
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},
 };
@@ -66,6 +66,10 @@ pub(crate) async fn toolset(cluster: &Cluster) -> Result<Toolset, Failure> {
     if let Some((major, minor, _)) = parse_version(&etcd.version) {
         let supported = quorate_domain::etcd::health::versions::check_rebuildable((major, minor));
         supported.map_err(|why| Failure::new(ErrorKind::Tool, why))?;
+    }
+    if tools.is_from_image {
+        let etcdutl = Tool { path: PathBuf::new(), version: MEMBER_IMAGE_VERSION.into() };
+        return Ok(Toolset { etcd, etcdutl });
     }
     let etcdutl = tool_with_cached_version(&tools.etcdutl, etcdutl_version(cluster)).await?;
     version_can_bump_revision(cluster, &etcdutl.version)?;

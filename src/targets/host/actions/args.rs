@@ -39,6 +39,7 @@ pub(super) fn set_args_action() -> Action {
         "Overrides the member's etcd arguments for future starts, until they are reset.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         required_arg(
@@ -88,6 +89,7 @@ pub(super) fn reset_args_action() -> Action {
          restarted.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![member_arg()]);
     Action::new(spec, remove_overrides)
         .with_before_state(overrides_before_step)

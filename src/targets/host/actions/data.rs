@@ -110,6 +110,7 @@ pub(super) fn move_data_out_action() -> Action {
         "Moves a stopped member's data aside, into a directory of this run. Nothing is deleted.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         run_dir_argument("to", "The run's directory for the data: old, new or failed."),
@@ -179,6 +180,7 @@ pub(super) fn move_data_in_action() -> Action {
         "Moves data from a directory of this run into the member's data directory.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         run_dir_argument("from", "The run's directory for the data: old, new or failed."),

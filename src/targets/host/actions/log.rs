@@ -24,6 +24,7 @@ pub(super) fn action() -> Action {
          the WAL. Also finds a WAL that this run moved to `old`.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![member_arg()])
     .with_output(Type::record([
         ("index", Type::Int),

@@ -65,6 +65,7 @@ pub(super) fn action() -> Action {
          (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![member_arg()])
     .with_output(Type::record([
         ("running", Type::Bool),

@@ -30,6 +30,7 @@ pub(super) fn action() -> Action {
          describes the shortfall.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         optional_arg(

@@ -73,6 +73,7 @@ pub(super) fn action() -> Action {
          joining an existing cluster.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         optional_arg(

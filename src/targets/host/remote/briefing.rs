@@ -56,11 +56,11 @@ fn credential_paths(etcd: &mut Etcd) -> impl Iterator<Item = &mut PathBuf> {
     tls.chain(etcd.auth.iter_mut().map(|auth| &mut auth.password_file))
 }
 
-/// The etcd settings for a cluster's agents. They get only the members that have a host. With `etcd.endpoints`, no
+/// The etcd settings for a cluster's agents. They get only the members that have a host. With only `etcd.endpoints`, no
 /// agent works on a member, so none gets the credentials.
 fn etcd_for_agents(cluster: &Cluster) -> Cow<'_, Etcd> {
     let (etcd, hosted) = (&cluster.etcd, cluster.etcd.hosted_members());
-    if etcd.discovery.is_some() {
+    if etcd.discovery.is_some() && etcd.member_agents().is_none() {
         Cow::Owned(Etcd::unconfigured())
     } else if hosted.len() < etcd.members.len() {
         Cow::Owned(Etcd { members: hosted.to_vec(), ..etcd.clone() })

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::{
     HostRequest, MachineIdentity,
     frame::LOGIN,
+    inbound,
     open::{AgentConnection, AgentRequestOutcome, connect, spawn_and_handshake},
     push,
 };
@@ -192,7 +193,7 @@ impl AgentLink {
         let command = match &self.way {
             Transport::Agent(command) => command.clone(),
             Transport::Push(way) => push::pushed_agent_command(way).await?,
-            Transport::Pod(_) | Transport::Local => return Ok(()),
+            Transport::Pod(_) | Transport::Inbound(_) | Transport::Local => return Ok(()),
         };
         timeout(limit, spawn_and_handshake(&command))
             .await
@@ -219,6 +220,10 @@ fn spawn_connect_attempt(way: Transport) -> SharedConnectAttempt {
                 holds = again.unwrap_or(FAILURE_CACHE_TTL);
                 failure
             }),
+            Transport::Inbound(agent) => {
+                let connected = timeout(LOGIN, inbound::accept(agent)).await;
+                connected.unwrap_or_else(|_| Err(timeout_failure(LOGIN)))
+            }
             Transport::Local => {
                 Err(Failure::new(ErrorKind::Invalid, "the host is local and has no agent"))
             }

@@ -8,6 +8,7 @@ mod addresses;
 pub mod briefing;
 pub(crate) mod features;
 pub mod frame;
+pub(crate) mod inbound;
 mod limits;
 mod link;
 mod open;
@@ -190,8 +191,7 @@ pub(crate) fn machine_id() -> String {
 
 /// The transport to a host's agent; `None` if the host is this machine.
 pub(crate) fn remote_transport<'c>(cluster: &'c Cluster, host: &HostName) -> Option<&'c Transport> {
-    let transport = &cluster.hosts.get(host)?.transport;
-    (*transport != Transport::Local).then_some(transport)
+    cluster.transport_to(host).filter(|transport| **transport != Transport::Local)
 }
 
 /// Sends a request to a host's agent, without retries.

@@ -12,8 +12,8 @@ use std::{
 
 use serde_json::Value as Json;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, BufReader},
-    process::{Child, ChildStdin, ChildStdout, Command},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader},
+    process::{Child, Command},
     sync::{mpsc, oneshot},
     time::timeout,
 };
@@ -51,6 +51,9 @@ const RESPONSE_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 const TRANSPORT_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most bytes kept of the transport command's output.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024;
+
+type FromAgent = BufReader<Box<dyn AsyncRead + Send + Unpin>>;
+type ToAgent = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// The outcome of a request.
 #[derive(Debug)]
@@ -203,7 +206,7 @@ impl AgentConnection {
     }
 
     /// Delivers responses to their callers until the connection ends.
-    async fn receive_loop(&self, mut from: BufReader<ChildStdout>) {
+    async fn receive_loop(&self, mut from: FromAgent) {
         while let Ok(Ok(Some(said))) = timeout(HEARTBEAT_TIMEOUT, frame::read(&mut from)).await {
             match said {
                 MessageFromAgent::Answer(id, answer) => {
@@ -225,11 +228,7 @@ impl AgentConnection {
     }
 
     /// Sends queued messages, and heartbeats in between.
-    async fn send_loop(
-        &self,
-        mut told: mpsc::UnboundedReceiver<MessageToAgent>,
-        mut to: ChildStdin,
-    ) {
+    async fn send_loop(&self, mut told: mpsc::UnboundedReceiver<MessageToAgent>, mut to: ToAgent) {
         loop {
             let next = timeout(HEARTBEAT_INTERVAL, told.recv())
                 .await
@@ -258,11 +257,11 @@ impl AgentConnection {
     }
 }
 
-/// An agent that has sent its greeting. Dropping this value kills the transport command.
+/// An agent that has sent its greeting. Dropping this value kills the transport command, if there is one.
 pub(super) struct HandshakenAgent {
-    child: Child,
-    to: ChildStdin,
-    from: BufReader<ChildStdout>,
+    child: Option<Child>,
+    to: ToAgent,
+    from: FromAgent,
     hello: Hello,
 }
 
@@ -284,7 +283,7 @@ pub(super) async fn spawn_and_handshake(command: &[String]) -> Result<Handshaken
     let Some(((to, from), errors)) = pipes else {
         return Err(Failure::new(ErrorKind::Other, format!("cannot open pipes to {program}")));
     };
-    let mut from = BufReader::new(from);
+    let mut from = FromAgent::new(Box::new(from));
     let complaints = tokio::spawn(drain(Some(errors))); // keep reading, so that stderr never blocks
     let Some(hello) = read_hello(&mut from).await else {
         drop((from, to));
@@ -300,12 +299,31 @@ pub(super) async fn spawn_and_handshake(command: &[String]) -> Result<Handshaken
         ));
     };
     check_protocol(&hello)?;
-    Ok(HandshakenAgent { child, to, from, hello })
+    Ok(HandshakenAgent { child: Some(child), to: Box::new(to), from, hello })
 }
 
 /// Like `spawn_and_handshake`, but keeps the connection open for requests.
 pub(super) async fn connect(command: &[String]) -> Result<Arc<AgentConnection>, Failure> {
-    let HandshakenAgent { child, to, from, hello } = spawn_and_handshake(command).await?;
+    spawn_and_handshake(command).await.map(start_connection)
+}
+
+/// Waits for the greeting of an agent that has connected by itself, and keeps the connection open for requests.
+pub(super) async fn adopt(
+    stream: impl AsyncRead + AsyncWrite + Send + 'static,
+) -> Result<Arc<AgentConnection>, Failure> {
+    let (from, to) = tokio::io::split(stream);
+    let mut from = FromAgent::new(Box::new(from));
+    let hello = read_hello(&mut from).await.ok_or_else(|| {
+        let message =
+            "its agent did not start, or does not accept quorate's certificate. See the log of the agent's pod";
+        Failure::new(ErrorKind::Unavailable, message)
+    })?;
+    check_protocol(&hello)?;
+    Ok(start_connection(HandshakenAgent { child: None, to: Box::new(to), from, hello }))
+}
+
+fn start_connection(agent: HandshakenAgent) -> Arc<AgentConnection> {
+    let HandshakenAgent { child, to, from, hello } = agent;
     // With aliases and jump hosts, only this log line shows which machine was reached.
     tracing::info!(machine = ?hello.machine, boot = ?hello.boot, addresses = ?hello.addresses, "connected to agent");
     let (tell, listens) = mpsc::unbounded_channel();
@@ -322,15 +340,15 @@ pub(super) async fn connect(command: &[String]) -> Result<Arc<AgentConnection>, 
         told: Mutex::default(),
     });
     tokio::spawn(drive_connection(open.clone(), child, to, from, listens));
-    Ok(open)
+    open
 }
 
 /// Runs the connection until it ends, then fails all pending requests.
 async fn drive_connection(
     open: Arc<AgentConnection>,
-    child: Child,
-    to: ChildStdin,
-    from: BufReader<ChildStdout>,
+    child: Option<Child>,
+    to: ToAgent,
+    from: FromAgent,
     told: mpsc::UnboundedReceiver<MessageToAgent>,
 ) {
     tokio::select! {
@@ -343,7 +361,7 @@ async fn drive_connection(
 }
 
 /// Reads the agent's greeting; `None` if something else arrives.
-async fn read_hello(from: &mut BufReader<ChildStdout>) -> Option<Hello> {
+async fn read_hello(from: &mut FromAgent) -> Option<Hello> {
     if !frame::read_until_magic(from).await.ok()? {
         return None;
     }

@@ -3,7 +3,7 @@
 //! The API servers share one etcd cluster and one certificate. The kubelet is real (`units/node`), or simulated where
 //! it must leave a pod down (`units/kubelet`).
 
-use std::{fmt::Write as _, fs, net::Ipv4Addr, path::Path};
+use std::{fmt::Write as _, fs, net::Ipv4Addr};
 
 use serde_json::{Value, json};
 
@@ -57,7 +57,7 @@ impl LabControlPlanes {
             None,
         );
         let planes = Self { by, count, shell: machines.shell().clone(), urls, dir };
-        planes.write_kubeconfig(&certs.ca(), &addresses[0].to_string());
+        planes.write_kubeconfig(1);
         for n in (1..=hosts.count()).filter(|_| by == ApiServerRunner::Containerd) {
             planes.start_real_kubelet(machines, n);
         }
@@ -143,9 +143,11 @@ impl LabControlPlanes {
         self.shell.run(n, &format!("systemctl daemon-reload && systemctl enable -q --now {name}"));
     }
 
-    fn write_kubeconfig(&self, ca: &Path, name: &str) {
+    /// Points the administrator's kubeconfig at the API server on machine `n`.
+    fn write_kubeconfig(&self, n: u8) {
+        let (server, ca) = (&self.urls[usize::from(n) - 1], self.dir.join("certs/ca.crt"));
         let cluster = json!({
-            "server": self.urls[0], "certificate-authority": ca, "tls-server-name": name,
+            "server": server, "certificate-authority": ca, "tls-server-name": SERVICE_ADDRESS,
         });
         let kubeconfig = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "lab",
@@ -217,19 +219,34 @@ impl LabControlPlanes {
         kubernetes
     }
 
-    /// Like `client_with_controllers`, with what pods need to be privileged, to bind volumes and to use their service
-    /// accounts. Requires `ApiServerRunner::Unit`.
-    pub(crate) fn client_for_in_cluster_pods(&self, machines: &Machines<'_>) -> LabKubernetes {
-        self.shell.run(
-            1,
-            "sed -i 's|--disable-admission-plugins=ServiceAccount|--allow-privileged --feature-gates=MutatingAdmissionPolicy=true \
-             --runtime-config=admissionregistration.k8s.io/v1beta1=true|' /etc/systemd/system/kube-apiserver.service \
-             && systemctl daemon-reload && systemctl restart kube-apiserver",
-        );
-        eventually(GENEROUS_TIMEOUT, "the API server is ready", || self.is_ready(1));
+    /// A client for the last API server, with a controller manager and with what pods need to be privileged, to bind
+    /// volumes and to use their service accounts. Each API server then uses only its own member. Requires
+    /// `ApiServerRunner::Unit`.
+    pub(crate) fn client_for_in_cluster_pods(
+        &self,
+        etcd: &LabEtcd,
+        machines: &Machines<'_>,
+    ) -> LabKubernetes {
         let hosts = machines.hosts();
-        hosts.redirect(1, (SERVICE_ADDRESS, 443), API_SERVER_PORT);
-        let mut kubernetes = self.first_api_client();
+        for n in 1..=self.count {
+            self.shell.run(
+                n,
+                "sed -i -e 's|--disable-admission-plugins=ServiceAccount|--allow-privileged --feature-gates=MutatingAdmissionPolicy=true \
+                 --runtime-config=admissionregistration.k8s.io/v1beta1=true|' -e 's|^Restart=.*|&\\nRestartSec=10|' \
+                 /etc/systemd/system/kube-apiserver.service",
+            );
+            hosts.redirect(n, (SERVICE_ADDRESS, 443), API_SERVER_PORT);
+        }
+        self.use_local_etcd_members(etcd);
+        self.write_kubeconfig(self.count);
+        let mut kubernetes = self.api_client_for(self.count);
+        // The API servers show the kubelets no certificate.
+        let role = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "system:kubelet-api-admin"});
+        let subject = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "system:anonymous"});
+        kubernetes.create_object(
+            "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
+            &json!({"metadata": {"name": "kubelet-client"}, "roleRef": role, "subjects": [subject]}),
+        );
         kubernetes.start_controllers_with_flags(
             ",serviceaccount,root-ca-cert-publisher,persistentvolume-binder,namespace,garbagecollector",
             &format!("--root-ca-file={}", self.dir.join("certs/ca.crt").display()),
@@ -237,9 +254,15 @@ impl LabControlPlanes {
         kubernetes
     }
 
-    /// Connects the kubelet that runs only static pods on machine `n` to the API server.
+    /// Connects the kubelet that runs only static pods on machine `n` to the API server there. As with kubeadm, that
+    /// server also authorises each request to the kubelet.
     pub(crate) fn register_standalone_kubelet(&self, n: u8) {
         self.install_kubeconfig(n, "/etc/kubernetes");
+        let own = format!("s|server: https.*|server: {}|", self.urls[usize::from(n) - 1]);
+        self.shell.run(
+            n,
+            &format!("sed -i '{own}' /etc/kubernetes/kubeconfig && sed -i s/AlwaysAllow/Webhook/ /var/lib/kubelet/config.yaml"),
+        );
         self.shell.run(
             n,
             "sed -i '/^ExecStart/s|$| --kubeconfig=/etc/kubernetes/kubeconfig|' /etc/systemd/system/kubelet.service \

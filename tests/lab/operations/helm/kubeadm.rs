@@ -1,156 +1,16 @@
 //! The chart's pods on real kubelets, beside an etcd that kubeadm has set up.
 
-use std::{fs, time::Duration};
+pub(crate) mod cluster;
+mod members;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{HelmTestShell, RELEASED_CHART, documented_code_blocks, read_repo_file};
+use self::cluster::{KubeadmCluster, SERVER_POD};
+use super::{RELEASED_CHART, documented_code_blocks};
 use crate::harness::{
-    ApiServerRunner, Daemon, EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabControlPlanes,
-    LabEtcd, LabEtcdBuilder, LabKubernetes, LabTools, Machines, add_summary_note, eventually,
-    eventually_some,
+    GENEROUS_TIMEOUT, HostNamespaces, LabKubernetes, LabTools, Machines, add_summary_note,
+    eventually,
 };
-
-const SERVER_POD: &str = "/api/v1/namespaces/quorate/pods/quorate-0";
-/// Covers the shipped grace periods and tolerances.
-const SHIPPED_TIMERS: Duration = Duration::from_mins(10);
-
-/// Builds the programs of deploy/Containerfile into an image with the name that the manual uses.
-const BUILD_IMAGE: &str = r#"chmod +x /usr/bin/quorate-agent &&
-    sed 's/, "infinity"//; s/--dereference/& --hard-dereference/; s|lab.example/|registry.example/|' /run/image >/run/server-image &&
-    bash /run/server-image quorate:1 /usr/bin/quorate /usr/bin/quorate-agent /bin/sh /usr/bin/sleep /usr/bin/nsenter \
-        $(ldd /usr/bin/nsenter | grep -o '/[^ ]*')"#;
-
-/// The control plane node `m1`, and a worker on each further machine: `n2` and so on. There is no network plugin or DNS,
-/// so an admission policy puts every pod on its node's network.
-struct KubeadmCluster<'m> {
-    terminal: HelmTestShell,
-    _scheduler: Daemon,
-    kubernetes: LabKubernetes,
-    _planes: LabControlPlanes,
-    etcd: LabEtcd,
-    machines: &'m Machines<'m>,
-}
-
-impl<'m> KubeadmCluster<'m> {
-    fn start(machines: &'m Machines<'m>) -> Self {
-        let (shell, hosts) = (machines.shell(), machines.hosts());
-        let etcd = LabEtcdBuilder::with_members(1)
-            .with_tls()
-            .by_systemd(EtcdInstallKind::Kubeadm, machines)
-            .arg(&format!(
-                "--listen-client-urls=https://127.0.0.1:2379,https://{}:2379",
-                hosts.address(1)
-            ))
-            .arg("--listen-metrics-urls=http://127.0.0.1:2381")
-            .start();
-        shell.run(1, "kubeadm init phase certs apiserver-etcd-client --config /opt/kubeadm.yaml");
-        let planes = LabControlPlanes::start(&etcd, machines, 1, ApiServerRunner::Unit);
-        let kubernetes = planes.client_for_in_cluster_pods(machines);
-        planes.register_standalone_kubelet(1);
-        for n in 2..=hosts.count() {
-            planes.start_real_kubelet(machines, n);
-        }
-        for n in 1..=hosts.count() {
-            shell.write_file(
-                n,
-                "/usr/bin/quorate-agent",
-                read_repo_file("deploy/kubernetes/agent/quorate-agent"),
-            );
-            shell.run(n, BUILD_IMAGE);
-            let name = if n == 1 { "m1".to_owned() } else { format!("n{n}") };
-            eventually(GENEROUS_TIMEOUT, &format!("{name} is ready"), || {
-                kubernetes.node_ready_status(&name) == "True"
-            });
-        }
-        let terminal = HelmTestShell::new();
-        fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
-        terminal.run("kubectl create -f tests/fixtures/kubernetes/host-network.yaml");
-        Self {
-            terminal,
-            _scheduler: kubernetes.start_scheduler(),
-            kubernetes,
-            _planes: planes,
-            etcd,
-            machines,
-        }
-    }
-
-    /// Adds kubeadm's label and taint to `m1`.
-    fn mark_control_plane(&self) {
-        self.terminal.run(
-            "kubectl label node m1 node-role.kubernetes.io/control-plane=
-             kubectl taint node m1 node-role.kubernetes.io/control-plane:NoSchedule",
-        );
-    }
-
-    /// Waits for a ready pod of the current revision, and returns the token.
-    fn await_server(&self) -> String {
-        eventually(GENEROUS_TIMEOUT, "the server is ready", || {
-            let status = &self
-                .kubernetes
-                .get("/apis/apps/v1/namespaces/quorate/statefulsets/quorate")["status"];
-            let pod = self.kubernetes.get(SERVER_POD);
-            pod["metadata"]["labels"]["controller-revision-hash"] == status["updateRevision"]
-                && pod["status"]["containerStatuses"][0]["ready"] == true
-        });
-        // The image of this test has no `cat`, so read the CA from the journal's directory on the node.
-        let authority = self.machines.shell().run(
-            1,
-            "cat /var/lib/quorate-quorate/quorate/tls/ca.crt /var/lib/volume/tls/ca.crt 2>/dev/null || true",
-        );
-        fs::write(self.terminal.path("ca.crt"), authority).unwrap();
-        self.terminal.run(
-            "kubectl --namespace quorate get secret quorate-tokens --output 'jsonpath={.data.oncall-token}' |
-             base64 --decode | tee oncall-token",
-        )
-    }
-
-    fn cli_line(&self, args: &str) -> String {
-        let address = self.machines.hosts().address(1);
-        // Only a preset has a certificate.
-        let server = if fs::metadata(self.terminal.path("ca.crt")).is_ok_and(|file| file.len() > 0)
-        {
-            format!("https://{address}:9912 --ca-file ca.crt")
-        } else {
-            format!("http://{address}:9912 --allow-plain-http")
-        };
-        format!("quorate --server {server} --token-file oncall-token {args}")
-    }
-
-    #[track_caller]
-    fn cli(&self, args: &str) -> String {
-        self.terminal.run(&self.cli_line(args))
-    }
-
-    /// Waits until a run of the playbook has this state. Returns its ID and its page.
-    #[track_caller]
-    fn await_run(&self, playbook: &str, state: &str) -> (String, String) {
-        let id = eventually_some(SHIPPED_TIMERS, &format!("{playbook} is {state}"), || {
-            let listed: Value = serde_json::from_str(&self.cli("runs --output json")).unwrap();
-            let mut runs =
-                listed["items"].as_array()?.iter().filter(|run| run["playbook"] == playbook);
-            assert!(runs.clone().all(|run| run["state"] != "failed"), "{listed:#}");
-            runs.find(|run| run["state"] == state)?["id"].as_str().map(str::to_owned)
-        });
-        let page = self.cli(&format!("runs {id}"));
-        (id, page)
-    }
-}
-
-impl Drop for KubeadmCluster<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let state = self.terminal.try_run(&format!(
-                "set +e; exec 2>&1; kubectl get pods,pvc -A -o wide; kubectl -n quorate get events
-                 kubectl -n quorate logs quorate-0 --tail 40; {}; {}",
-                self.cli_line("why local"),
-                self.cli_line("doctor"),
-            ));
-            eprintln!("{}", String::from_utf8_lossy(&state.stdout));
-        }
-    }
-}
 
 /// A `StatefulSet`'s pod, which cannot move while its node is unreachable.
 fn start_stateful_pod(kubernetes: &LabKubernetes, node: &str) {
@@ -176,11 +36,11 @@ fn preset_protects_a_stock_cluster() {
         "operations::helm::kubeadm::preset_protects_a_stock_cluster",
         |hosts| {
             let machines = Machines::boot_for_containers(hosts);
-            let cluster = KubeadmCluster::start(&machines);
+            let cluster = KubeadmCluster::start(&machines, 1);
             let install = documented_code_blocks("helm install quorate").remove(0);
             let refused = String::from_utf8(cluster.terminal.try_run(&install).stderr).unwrap();
             assert!(refused.contains("No node has the label"), "{refused}");
-            cluster.mark_control_plane();
+            cluster.mark_control_planes();
             let refused = cluster.terminal.try_run(&install.replace("kubeadm", "talos")).stderr;
             assert!(String::from_utf8_lossy(&refused).contains("Try preset=kubeadm"));
             start_stateful_pod(&cluster.kubernetes, "n3");
@@ -274,7 +134,7 @@ fn upgrade_to_preset_keeps_journal_and_tokens() {
         "operations::helm::kubeadm::upgrade_to_preset_keeps_journal_and_tokens",
         |hosts| {
             let machines = Machines::boot_for_containers(hosts);
-            let cluster = KubeadmCluster::start(&machines);
+            let cluster = KubeadmCluster::start(&machines, 1);
             let (terminal, kubernetes) = (&cluster.terminal, &cluster.kubernetes);
             machines.shell().run(1, "install -d -o 65532 -g 65532 -m 700 /var/lib/volume");
             let spec = json!({"capacity": {"storage": "2Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/var/lib/volume"}});
@@ -307,7 +167,7 @@ fn upgrade_to_preset_keeps_journal_and_tokens() {
             assert!(page.contains("own pod quorate/quorate-0"), "{page}");
             terminal.run("kubectl uncordon m1");
 
-            cluster.mark_control_plane();
+            cluster.mark_control_planes();
             let upgrade =
                 format!("helm upgrade quorate deploy/helm/quorate {flags} --set preset=kubeadm");
             terminal.try_run(

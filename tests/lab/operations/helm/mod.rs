@@ -4,7 +4,7 @@ mod agent;
 mod hardened;
 mod host_network;
 mod install;
-mod kubeadm;
+pub(crate) mod kubeadm;
 mod network;
 pub(crate) mod pod;
 pub(crate) mod presets;

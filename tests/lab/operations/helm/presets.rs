@@ -83,6 +83,43 @@ fn presets_mount_only_a_client_certificate() {
 
 #[test]
 #[ignore = "tier: ci"]
+fn only_kubeadm_agents_connect_to_the_server() {
+    let terminal = HelmTestShell::new();
+    for (flags, port) in [
+        ("kubeadm", Some(9913)),
+        ("kubeadm,agent.etcd.port=7000", Some(7000)),
+        ("kubeadm,agent.etcd=null", Some(9913)),
+        ("kubeadm,agent.etcd.enabled=false", None),
+        ("kubeadm,cluster.mode=observe", None),
+        ("kubeadm,cluster.etcd.endpoints[0]=https://e:2379", None),
+        ("kubeadm,cluster.etcd.endpoints[0]=https://e:2379,agent.etcd.enabled=true", Some(9913)),
+        ("k3s", None),
+    ] {
+        let chart = terminal.render_chart(&format!("--set 'preset={flags}'"));
+        let listen = rendered_config(&chart)["clusters"][0]["etcd"]["agents"]["listen"].clone();
+        assert_eq!(listen, json!(port.map(|port| format!("[::]:{port}"))), "{flags}");
+        let Some(port) = port else {
+            assert!(!json!(chart.0).to_string().contains("quorate-agents"), "{flags}");
+            continue;
+        };
+        let command = chart.pod_spec("DaemonSet")["containers"][0]["command"].to_string();
+        assert!(
+            command.contains(&format!(r#"=quorate-agents.quorate.svc","--port={port}""#)),
+            "{command}"
+        );
+        let (service, set) =
+            (chart.named("Service", "quorate-agents"), chart.only_of_kind("StatefulSet"));
+        assert_eq!(service["spec"]["selector"], set["spec"]["selector"]["matchLabels"]);
+        assert!(
+            service["spec"]["clusterIP"] == "None"
+                && service["spec"]["publishNotReadyAddresses"] == true
+        );
+        assert!(chart.pod_spec("StatefulSet")["tolerations"].to_string().contains("unreachable"));
+    }
+}
+
+#[test]
+#[ignore = "tier: ci"]
 fn own_values_win_over_a_preset() {
     let chart = HelmTestShell::new().render_chart(
         "--set preset=k3s,cluster.mode=observe,cluster.etcd=false,agent.enabled=false \

@@ -12,7 +12,6 @@ use crate::{
         health::warnings::{Warning, WarningKind},
         verdict::Judgement,
     },
-    inventory::platform::PlatformCapability,
     journal::departures::adds_members,
     rules::{
         expr::Value,
@@ -119,9 +118,8 @@ impl Cell {
     }
 
     fn removals<'a>(&'a self, judgement: &'a Judgement) -> impl Iterator<Item = RemovedMember<'a>> {
-        let capabilities = self.inventory().etcd.capabilities();
         let can_detect_removals =
-            judgement.voters_current && capabilities.contains(&PlatformCapability::ControlMembers);
+            judgement.voters_current && self.inventory().etcd.controls_members();
         let missing = judgement
             .members
             .iter()

@@ -96,9 +96,12 @@ impl ModeDecision {
 
     /// Whether a policy entry that names the playbook turns it off.
     pub(in crate::cell) fn is_turned_off_by_name(&self, cluster: &Cluster) -> bool {
-        let is_named = |index: usize| !cluster.policy[index].playbooks.is_empty();
-        self.mode == Mode::Observe
-            && matches!(self.by, Decider::Policy(index, _) if is_named(index))
+        self.mode == Mode::Observe && self.is_by_name(cluster)
+    }
+
+    /// Whether a policy entry that names the playbook decided.
+    fn is_by_name(&self, cluster: &Cluster) -> bool {
+        matches!(self.by, Decider::Policy(index, _) if !cluster.policy[index].playbooks.is_empty())
     }
 }
 
@@ -146,10 +149,24 @@ impl ModeQuery<'_> {
         {
             configured.mode = Mode::Propose;
         }
+        if configured.mode == Mode::Auto
+            && self.uses_member_agents()
+            && !configured.is_by_name(cluster)
+        {
+            let reason = "it works through a member's agent, and no policy entry names it";
+            configured = ModeDecision::new(Mode::Propose, Decider::Engine(reason));
+        }
         match self.reason_to_always_ask().filter(|_| configured.mode != Mode::Observe) {
             Some(reason) => ModeDecision::new(Mode::Propose, Decider::Engine(reason)),
             None => configured,
         }
+    }
+
+    /// Whether the playbook changes members through `etcd.agents`, which a chart's upgrade turns on by itself.
+    fn uses_member_agents(&self) -> bool {
+        self.cluster.etcd.member_agents().is_some()
+            && !self.playbook.only_reads()
+            && self.playbook.platform_needs(self.catalogue).is_member_repair
     }
 
     fn reason_to_always_ask(&self) -> Option<&'static str> {

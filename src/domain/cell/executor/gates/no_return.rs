@@ -82,7 +82,9 @@ impl RunExecutor<'_> {
         }
         // The checks below apply only to members that the run took down, and only on hosts, because a probe cannot
         // read data elsewhere.
-        if !run.quiesced.contains_key(name) || !self.draft.cell.inventory().etcd.has_host_access() {
+        if !run.quiesced.contains_key(name)
+            || !self.draft.cell.inventory().etcd.reaches_member_hosts()
+        {
             return None;
         }
         if readings.data.is_other_members_data()

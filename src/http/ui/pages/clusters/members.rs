@@ -113,7 +113,7 @@ fn needs_start(cell: &Cell, member: &MemberView) -> bool {
 fn can_start(identity: &CallerIdentity, cell: &Cell) -> bool {
     identity.caller.role >= Role::Operator
         && cell.setup.rules.playbooks.contains_key(commands::START_PLAYBOOK)
-        && cell.inventory().etcd.has_host_access()
+        && cell.inventory().etcd.reaches_member_hosts()
         && cell.state.control_plane_run().is_none()
 }
 

@@ -38,6 +38,7 @@ pub(crate) fn action() -> Action {
          nothing about the data, as on a full disk.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![member_arg()])
     .with_output(Type::record([
         ("opens", Type::Bool),

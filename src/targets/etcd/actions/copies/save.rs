@@ -26,7 +26,7 @@ use crate::{
         },
     },
     host::storage::{
-        database::{SnapshotContents, read_snapshot},
+        database::SnapshotContents,
         files::{self, run_blocking},
     },
 };
@@ -171,12 +171,7 @@ async fn receive_snapshot(
     let (_reservation, freed) = reserve_space(on, to, &status).await?;
     removed.extend(freed);
     let (sha256, bytes) = stream_snapshot_to_file(&mut api, to, &what, failed).await?;
-    let file = to.to_owned();
-    let contents = run_blocking(move |stop| Ok(read_snapshot(&file, stop))).await?;
-    let SnapshotContents { revision, entries } = contents.ok_or_else(|| {
-        let message = format!("{what}: the database is damaged. Check the member's disk");
-        Failure::new(ErrorKind::Conflict, message)
-    })?;
+    let SnapshotContents { revision, entries } = super::snapshot::read_contents(to, &what).await?;
     let (hash_kv, compact_revision) =
         hash_keys_at_revision(&mut api, revision, &status, false).await.map_err(failed)?;
     Ok(json!({

@@ -191,7 +191,8 @@ mod tests {
         let line = r#"{"level":"fatal","msg":"failed to read WAL, cannot be repaired","error":"walpb: crc mismatch"}"#;
         fs::write(&etcd, format!("#!/bin/sh\necho '{line}'\nexit 1\n")).unwrap();
         fs::set_permissions(&etcd, fs::Permissions::from_mode(0o755)).unwrap();
-        let tools = EtcdToolPaths { etcd, etcdutl: "/nowhere/etcdutl".into() };
+        let tools =
+            EtcdToolPaths { etcd, etcdutl: "/nowhere/etcdutl".into(), is_from_image: false };
         let cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], tools);
         let call = mk_call("etcd.scratch_start", &[("member", Value::str("m2"))]);
         let cluster = Arc::new(cluster);

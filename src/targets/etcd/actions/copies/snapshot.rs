@@ -1,7 +1,7 @@
 //! `etcd.snapshot`, the only way in which a recovery reads a member's data.
 //!
 //! `Maintenance.Snapshot` is served from applied state and needs no leader. The stream ends with its own SHA-256. The
-//! file gets its final name only if it matches that checksum and etcdutl can read it. `member/snap/db` is never used
+//! file gets its final name only if it matches that checksum and can be read. `member/snap/db` is never used
 //! directly, because it lacks unflushed writes.
 
 use std::{path::Path, time::Duration};
@@ -16,11 +16,15 @@ use crate::{
     },
     etcd::{
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
-        snapshot::{etcdutl, retention, scratch},
+        snapshot::{
+            etcdutl::{self, SnapshotStatus},
+            retention, scratch,
+        },
     },
     host::{
         process::command::DATA_DIR_TIMEOUT,
         storage::{
+            database::{SnapshotContents, read_snapshot},
             files::{self, run_blocking},
             paths::MemberRunPaths,
             v2_keys::has_v2_keys,
@@ -56,6 +60,7 @@ pub(crate) fn action() -> Action {
         "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         optional_arg(
@@ -117,7 +122,9 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         member.client.clone()
     };
     // Detect an outdated etcdutl before any member is stopped.
-    etcdutl::can_bump_revision(cluster).await?;
+    if !cluster.etcd.tools.is_from_image {
+        etcdutl::can_bump_revision(cluster).await?;
+    }
     let what = format!("taking a snapshot of {}", member.name);
     let failed = |error| with_access_advice(error, cluster, member, scratch).to_failure(&what);
     // Log in only if this is a disposable copy of the member (`scratch`), which is its own leader. A real member
@@ -135,7 +142,7 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     prepare_partial_file(paths.backup_dir(), &partial).await?;
     let finished = async {
         let (sha256, bytes) = stream_snapshot_to_file(&mut api, &partial, &what, failed).await?;
-        let held = etcdutl::snapshot_status(cluster, &partial).await?;
+        let held = read_status(cluster, &partial, &what).await?;
         let (hash_kv, compact_revision) =
             hash_keys_at_revision(&mut api, held.revision, &status, scratch)
                 .await
@@ -172,6 +179,32 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         ("compact_revision", Value::Int(compact_revision)),
     ];
     Ok(CallSuccess::new(fields.into_iter().chain(why_not).chain(v2_keys), true))
+}
+
+/// Reads a snapshot with etcdutl. A host without it reads the structure instead, and gets no hash.
+async fn read_status(
+    cluster: &Cluster,
+    path: &Path,
+    what: &str,
+) -> Result<SnapshotStatus, Failure> {
+    if !cluster.etcd.tools.is_from_image {
+        return etcdutl::snapshot_status(cluster, path).await;
+    }
+    let SnapshotContents { revision, entries } = read_contents(path, what).await?;
+    Ok(SnapshotStatus {
+        hash: String::new(),
+        revision,
+        keys: entries.try_into().unwrap_or(i64::MAX),
+    })
+}
+
+/// Reads every entry of a snapshot, and fails if its structure is damaged.
+pub(super) async fn read_contents(path: &Path, what: &str) -> Result<SnapshotContents, Failure> {
+    let file = path.to_owned();
+    run_blocking(move |stop| Ok(read_snapshot(&file, stop))).await?.ok_or_else(|| {
+        let message = format!("{what}: the database is damaged. Check the member's disk");
+        Failure::new(ErrorKind::Conflict, message)
+    })
 }
 
 /// Adds the remedy to an error that denies access.

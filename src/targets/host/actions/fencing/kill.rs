@@ -38,6 +38,7 @@ pub(in crate::host::actions) fn action() -> Action {
          reported as `spared`.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![member_arg()])
     .with_output(Type::record([("spared", Type::Bool)]))
     .undone_by("host.service.start")

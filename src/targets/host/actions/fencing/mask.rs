@@ -42,6 +42,7 @@ pub(in crate::host::actions) fn mask_action() -> Action {
          does not list the member. `silent`: a peer is still loading. `closed`: no peer is listening.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![member_arg(), hung_members_arg()])
     .with_output(Type::record([("put", Type::Bool), ("blank", Type::Str)]))
     .undone_by("host.service.unmask")
@@ -61,6 +62,7 @@ pub(in crate::host::actions) fn unmask_action() -> Action {
         "Unmasks the member so that it can be started.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![
         member_arg(),
         optional_arg(

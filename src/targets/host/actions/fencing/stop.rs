@@ -47,6 +47,7 @@ pub(in crate::host::actions) fn action() -> Action {
          that its process has exited.",
     )
     .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+    .for_member_repair()
     .with_args(vec![member_arg()])
     .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
     .undone_by("host.service.start")

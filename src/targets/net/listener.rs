@@ -1,13 +1,15 @@
-//! Opens the server's listening socket.
+//! Opens the server's listening sockets.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+};
 
-use anyhow::Context as _;
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
 /// Listens on `address`. `[::]` normally accepts IPv4 too, so on a host without IPv6 it falls back to `0.0.0.0`.
-pub(super) async fn bind(mut address: SocketAddr) -> anyhow::Result<TcpListener> {
+pub async fn bind(mut address: SocketAddr) -> io::Result<TcpListener> {
     let mut bound = TcpListener::bind(address).await;
     let errno = bound.as_ref().err().and_then(Errno::from_io_error);
     let lacks_ipv6 =
@@ -17,5 +19,7 @@ pub(super) async fn bind(mut address: SocketAddr) -> anyhow::Result<TcpListener>
         address.set_ip(Ipv4Addr::UNSPECIFIED.into());
         bound = TcpListener::bind(address).await;
     }
-    bound.with_context(|| format!("cannot listen on {address}"))
+    bound.map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
+    })
 }
