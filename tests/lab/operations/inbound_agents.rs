@@ -1,6 +1,10 @@
 //! Agents that connect to the server, and what each side must prove.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    process::{Command, Stdio},
+};
 
 use serde_json::{Value, json};
 
@@ -45,7 +49,7 @@ fn write_config(dir: &TestDir, etcd: &LabEtcd) {
         "endpoints": [etcd.member("m1").client], "tls": tls, "agents": {"listen": format!(":{PORT}")},
         "data_dir": dir.join("data"), "service": {"static_pod": dir.join("etcd.yaml")},
     });
-    let policy = json!([{"playbooks": ["etcd-restart-member"], "mode": "auto"}, {"mode": "auto"}]);
+    let policy = json!([{"playbooks": ["etcd-restart-member"], "mode": "auto"}]);
     let cluster = json!({"name": "prod", "mode": "auto", "policy": policy, "etcd": section});
     fs::write(dir.join("quorate.yaml"), json!({"clusters": [cluster]}).to_string()).unwrap();
 }
@@ -53,8 +57,7 @@ fn write_config(dir: &TestDir, etcd: &LabEtcd) {
 fn quorate_output(dir: &TestDir, args: &[&str]) -> String {
     let mut command = Command::new(QUORATE_BINARY);
     command.args(args).args(["--config", "quorate.yaml"]).current_dir(dir.path());
-    let output = command.output().unwrap();
-    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    String::from_utf8(command.stderr(Stdio::inherit()).output().unwrap().stdout).unwrap()
 }
 
 #[test]
@@ -84,8 +87,7 @@ fn both_sides_prove_their_identity() {
             eventually_some(GENEROUS_TIMEOUT, "doctor gives each host's state", || {
                 let report = quorate_output(&dir, &["doctor", "--output", "json"]);
                 let report: Value = serde_json::from_str(&report).expect(&report);
-                let checks =
-                    report["items"][0]["checks"].as_array().unwrap_or_else(|| panic!("{report}"));
+                let checks = report["findings"].as_array().unwrap_or_else(|| panic!("{report}"));
                 let has = |(host, text): &(&str, &str)| {
                     let mut of_host =
                         checks.iter().filter(|it| it["what"] == "host" && it["of"] == *host);
@@ -111,12 +113,12 @@ fn both_sides_prove_their_identity() {
 fn policy_must_name_the_repair() {
     let (dir, etcd) = (TestDir::new("server"), LabEtcdBuilder::with_members(1).with_tls().start());
     write_config(&dir, &etcd);
-    let table = quorate_output(&dir, &["policy"]);
+    let table = quorate_output(&dir, &["policy", "prod"]);
     let row =
         |playbook: &str| table.lines().find(|line| line.contains(playbook)).unwrap_or_default();
     assert!(row("etcd-restart-member").contains("policy entry 1"), "{table}");
-    for playbook in ["etcd-start-members", "etcd-replace-member", "etcd-rejoin-member"] {
+    for playbook in ["etcd-start-members", "etcd-replace-member", "etcd-promote-member"] {
         assert!(row(playbook).contains("no policy entry names it"), "{table}");
     }
-    assert!(!row("etcd-rebuild-hosts").contains("policy entry"), "{table}");
+    assert!(!table.contains("etcd-rebuild-hosts"), "{table}");
 }

@@ -96,12 +96,9 @@ impl ModeDecision {
 
     /// Whether a policy entry that names the playbook turns it off.
     pub(in crate::cell) fn is_turned_off_by_name(&self, cluster: &Cluster) -> bool {
-        self.mode == Mode::Observe && self.is_by_name(cluster)
-    }
-
-    /// Whether a policy entry that names the playbook decided.
-    fn is_by_name(&self, cluster: &Cluster) -> bool {
-        matches!(self.by, Decider::Policy(index, _) if !cluster.policy[index].playbooks.is_empty())
+        let is_named = |index: usize| !cluster.policy[index].playbooks.is_empty();
+        self.mode == Mode::Observe
+            && matches!(self.by, Decider::Policy(index, _) if is_named(index))
     }
 }
 
@@ -151,7 +148,7 @@ impl ModeQuery<'_> {
         }
         if configured.mode == Mode::Auto
             && self.uses_member_agents()
-            && !configured.is_by_name(cluster)
+            && !configured.is_allowed_by_policy()
         {
             let reason = "it works through a member's agent, and no policy entry names it";
             configured = ModeDecision::new(Mode::Propose, Decider::Engine(reason));
@@ -162,11 +159,13 @@ impl ModeQuery<'_> {
         }
     }
 
-    /// Whether the playbook changes members through `etcd.agents`, which a chart's upgrade turns on by itself.
+    /// Whether the playbook changes members through `etcd.agents`, which a chart's upgrade turns on by itself. A
+    /// promotion needs no agent, but is proposed only for a member that has one.
     fn uses_member_agents(&self) -> bool {
         self.cluster.etcd.member_agents().is_some()
             && !self.playbook.only_reads()
-            && self.playbook.platform_needs(self.catalogue).is_member_repair
+            && (self.playbook.platform_needs(self.catalogue).is_member_repair
+                || self.has_role(Role::Promote))
     }
 
     fn reason_to_always_ask(&self) -> Option<&'static str> {

@@ -15,6 +15,9 @@ pub(super) const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 /// Covers the shipped grace periods and tolerances.
 pub(super) const SHIPPED_TIMERS: Duration = Duration::from_mins(10);
 
+/// The pause before each poll of the server, which leaves the CPU to the cluster during waits of minutes.
+const POLL_PAUSE: Duration = Duration::from_secs(1);
+
 /// Builds the programs of deploy/Containerfile into an image with the name that the manual uses.
 const BUILD_IMAGE: &str = r#"chmod +x /usr/bin/quorate-agent &&
     sed 's/, "infinity"//; s/--dereference/& --hard-dereference/; s|lab.example/|registry.example/|' /run/image >/run/server-image &&
@@ -42,16 +45,10 @@ fn start_etcd(machines: &Machines<'_>, count: u8) -> LabEtcd {
     let etcd = LabEtcdBuilder::with_members(count)
         .with_tls()
         .by_systemd(EtcdInstallKind::Kubeadm, machines)
-        .arg("--listen-client-urls=https://0.0.0.0:2379")
         .arg("--listen-metrics-urls=http://127.0.0.1:2381")
         .start();
     for n in 1..=count {
         shell.run(n, "kubeadm init phase certs apiserver-etcd-client --config /opt/kubeadm.yaml");
-    }
-    if count == 1 {
-        return etcd;
-    }
-    for n in 1..=count {
         shell.run(n, &format!("mv {MANIFEST} /opt; pidwait -x etcd; rm -r /var/lib/etcd/member"));
     }
     let mut peers = Vec::new();
@@ -68,7 +65,10 @@ fn start_etcd(machines: &Machines<'_>, count: u8) -> LabEtcd {
         eventually(GENEROUS_TIMEOUT, "etcd accepts the member", || {
             n == 1 || shell.try_run(n, &add).is_ok()
         });
-        let edit = format!("s|--initial-cluster=.*|--initial-cluster={}{state}|", peers.join(","));
+        let edit = format!(
+            "s|--initial-cluster=.*|--initial-cluster={}{state}|; s|--listen-client-urls=|&https://127.0.0.1:2379,|",
+            peers.join(",")
+        );
         shell.run(n, &format!("sed -i '{edit}' /opt/etcd.yaml && mv /opt/etcd.yaml {MANIFEST}"));
         eventually(GENEROUS_TIMEOUT, "the member serves", || {
             etcd.put(&member.name, "joined", "yes").is_ok()
@@ -139,6 +139,7 @@ impl<'m> KubeadmCluster<'m> {
         cluster.await_server();
         assert_eq!(cluster.kubernetes.get(SERVER_POD)["spec"]["nodeName"], "m1");
         eventually(SHIPPED_TIMERS, "quorate sees each member on its host", || {
+            thread::sleep(POLL_PAUSE);
             let view = cluster.view();
             let members = view["members"].as_array().map_or(&[][..], Vec::as_slice);
             members.len() == 3 && members.iter().all(|member| member["host"] == member["name"])
@@ -179,9 +180,9 @@ impl<'m> KubeadmCluster<'m> {
             && self.etcd.member_names().all(|name| self.etcd.put(name, "probe", "").is_ok())
     }
 
-    /// All runs, newest first. Tests poll this for minutes, so it pauses to leave the CPU to the cluster.
+    /// All runs, newest first.
     pub(crate) fn runs(&self) -> Vec<Value> {
-        thread::sleep(Duration::from_secs(1));
+        thread::sleep(POLL_PAUSE);
         let listed: Value = serde_json::from_str(&self.cli("runs --output json")).unwrap();
         listed["items"].as_array().unwrap().clone()
     }
