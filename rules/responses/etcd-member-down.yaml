@@ -96,7 +96,8 @@ spec:
         member: "${replaceable[0]}"
         also: "${lost.filter(m, m != replaceable[0])}"
 
-    # The member does not start, and an isolated copy of its data does not open either. Its data is kept.
+    # The member does not start, and an isolated copy of its data does not open either, or its data is no longer the
+    # cluster's. Its data is kept.
     - playbook: etcd-replace-member
       mode: propose
       optional: true

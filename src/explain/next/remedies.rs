@@ -288,6 +288,16 @@ impl Advisor<'_> {
             return vec![Instruction::with(text, inspect)];
         }
         if let ProblemSubject::Member(name) = &problem.subject
+            && self.lacks_agent(name)
+        {
+            let text = format!(
+                "quorate cannot repair {name}, because the agent on its node is not connected. If that machine is \
+                 gone, replace the node with kubeadm. If it has rebooted, its kubelet needs another API server \
+                 (docs/reference/helm-chart.md#etcds-agents). See every check"
+            );
+            return vec![Instruction::with(text, Command::Doctor(self.cell.name().clone()))];
+        }
+        if let ProblemSubject::Member(name) = &problem.subject
             && let Some(member) =
                 self.cell.last_observation().and_then(|look| look.judgement.members.get(name))
             && member.permanence == Some(Permanence::Attested)
@@ -313,6 +323,14 @@ impl Advisor<'_> {
             "No playbook covers this, so repair it manually. See every probe",
             inspect,
         )]
+    }
+
+    /// Whether the cluster has `etcd.agents`, and that of this member does not answer.
+    fn lacks_agent(self, name: &MemberName) -> bool {
+        let hosts = self.cell.last_observation().map(|look| &look.evidence.hosts);
+        let is_connected =
+            hosts.and_then(|hosts| hosts.get(name.as_str())).is_some_and(|host| host.reachable);
+        self.cell.inventory().etcd.member_agents().is_some() && !is_connected
     }
 
     /// `lead`, followed by the restore of a backup on the cluster's platform.

@@ -48,7 +48,7 @@ pub(super) const VARIABLES: &[Field] = fields! {
     removed_members: List(&Str);
     /// In responses about etcd, except in `spec.when`: the voters that are down, and whose last start during the
     /// present fault failed because of their data: an isolated copy did not open either. If no copy could be tried,
-    /// etcd's error decides.
+    /// etcd's error decides. While the others have quorum, it also lists those whose data was replaced.
     damaged_members: List(&Str);
     /// The result of the last etcd probe. Like `nodes`, `api` and `hosts`, it is available everywhere except in a
     /// response's `spec.when`.

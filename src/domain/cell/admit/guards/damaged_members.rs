@@ -1,4 +1,4 @@
-//! Finds the members that cannot start because their data is damaged.
+//! Finds the members that cannot start because their data is damaged or is not the cluster's.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl Cell {
-    /// The voters that are down, and whose last start during the present fault failed because of their data. Each
-    /// comes with etcd's error.
+    /// The voters that are down, and whose last start during the present fault failed because of their data, or
+    /// whose data was replaced while the others kept their quorum. Each comes with the reason.
     pub fn damaged_members(&self) -> BTreeMap<MemberName, String> {
         let members =
             self.last_observation().into_iter().flat_map(|probe| &probe.judgement.members);
@@ -29,6 +29,16 @@ impl Cell {
         let readings = self.last_observation()?.evidence.members.get(member)?;
         if DiskShortage::of(readings) == Some(DiskShortage::Full) {
             return None;
+        }
+        // kubeadm's first member bootstraps on an empty directory, exits when the leader finds it, and so seems to have data.
+        let judgement = &self.last_observation()?.judgement;
+        if let Some(state) = judgement.members.get(member)
+            && judgement.has_quorum()
+            && state.alive == Some(false)
+            && state.permanence.is_none()
+            && let Some(reason) = &state.data_replaced_reason
+        {
+            return Some(reason.clone());
         }
         let incidents = self.state.open_incidents().filter(|incident| {
             let response = self.response(incident.subject.response.as_str());

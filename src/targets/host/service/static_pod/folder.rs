@@ -4,6 +4,7 @@
 //! the folder and a copy takes its place.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -64,6 +65,24 @@ impl ManifestPaths {
                 ActiveManifest::Copy
             }
             Some(_) => ActiveManifest::Own,
+        })
+    }
+
+    /// Whether the manifest in the folder starts the member with exactly these overrides.
+    pub(super) fn starts_with_args(
+        &self,
+        args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure> {
+        Ok(match self.active_manifest()? {
+            ActiveManifest::Nothing => false,
+            ActiveManifest::Own => args.is_empty(),
+            ActiveManifest::Copy => {
+                let wanted = self.read_original()?.render_with_args(args, &self.home)?;
+                let present = read_optional_file(&self.home)?.unwrap_or_default();
+                let [wanted, present] =
+                    [wanted, present].map(|text| StaticPodManifest::parse(&text, &self.home));
+                !args.is_empty() && wanted?.has_spec_of(&present?)
+            }
         })
     }
 
@@ -216,6 +235,25 @@ mod tests {
         folder.move_in(None).unwrap();
         assert_eq!(fs::read_to_string(&folder.home).unwrap(), ORIGINAL_MANIFEST);
         assert!(!dir.path().join(".quorate").exists());
+    }
+
+    #[test]
+    fn installed_overrides_are_recognised() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = mk_folder(dir.path());
+        let states = [None, Some("existing"), Some("new")];
+        let matching = || {
+            states.map(|state| {
+                let args =
+                    state.map(|state| ("initial-cluster-state".to_owned(), state.to_owned()));
+                folder.starts_with_args(&args.into_iter().collect()).unwrap()
+            })
+        };
+        assert_eq!(matching(), [true, false, false]);
+        install_override_copy(&folder);
+        assert_eq!(matching(), [false, true, false]);
+        folder.move_out().unwrap();
+        assert_eq!(matching(), [false; 3]);
     }
 
     #[test]

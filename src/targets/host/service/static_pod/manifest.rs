@@ -28,6 +28,11 @@ impl StaticPodManifest {
         self.0["metadata"]["name"].as_str().unwrap_or_default()
     }
 
+    /// Whether both pods are alike, apart from their names and other metadata.
+    pub(super) fn has_spec_of(&self, other: &Self) -> bool {
+        self.0["spec"] == other.0["spec"]
+    }
+
     /// The `--name` of etcd, unless the kubelet fills that in.
     pub(super) fn member_name(&self) -> Option<String> {
         let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;

@@ -52,6 +52,10 @@ const KUBELET_SETTLE_TIME: Duration = Duration::from_secs(4);
 /// How long the old process has to exit before a manifest is put back: the kubelet's usual grace period plus a margin.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// How long a manifest may wait for the kubelet before a start installs it anew. While its API server hangs, as
+/// kubeadm's does without its member, a kubelet stalls for 34 s on each request about a mirror pod.
+const KUBELET_STALL_TIME: Duration = Duration::from_mins(4);
+
 /// Reads from a manifest's folder, with a timeout.
 async fn read_manifest_folder<T: Send + 'static>(
     home: &Path,
@@ -174,12 +178,15 @@ pub(super) async fn read_start_settings(
     })
 }
 
-/// Starts the pod from its own manifest, or from a copy if there are argument overrides.
+/// Starts the pod from its own manifest, or from a copy if there are argument overrides. Waits up to `limit` for the
+/// kubelet to create the pod.
 pub(super) async fn start(
     member: &Member,
     home: &Path,
     args: &BTreeMap<String, String>,
+    limit: Duration,
 ) -> Result<(), Failure> {
+    let began = Instant::now();
     if let Some(run) =
         read_manifest_folder(home, STATUS_TIMEOUT, ManifestPaths::masking_run).await?
     {
@@ -193,10 +200,23 @@ pub(super) async fn start(
     if copy.is_none() && find_member_process(member, STATUS_TIMEOUT).await?.is_some() {
         return Ok(()); // the kubelet has already started it
     }
-    // Move the manifest out and back in even if it is already in the folder. Otherwise the start would have to wait for
-    // the kubelet's crash backoff, which lasts up to five minutes.
-    stop(member, home).await?;
-    install_manifest_after_exit(member, home, &own, copy).await
+    let args = args.clone();
+    let is_recent = read_manifest_folder(home, STATUS_TIMEOUT, move |folder| {
+        Ok(folder.time_since_folder_change() < KUBELET_STALL_TIME
+            && folder.starts_with_args(&args)?)
+    });
+    // Move the manifest out and back in, unless an earlier attempt's is still waiting for the kubelet. Otherwise the
+    // start would have to wait for the kubelet's crash backoff, which lasts up to five minutes.
+    if !(is_recent.await? && runtime::has_no_ready_sandbox(own.name()).await) {
+        stop(member, home).await?;
+        install_manifest_after_exit(member, home, &own, copy).await?;
+    }
+    if start_obstacle().await.is_none() {
+        while began.elapsed() < limit && runtime::has_no_ready_sandbox(own.name()).await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
 }
 
 async fn install_manifest_after_exit(

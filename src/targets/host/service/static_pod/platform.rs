@@ -60,9 +60,9 @@ impl Platform for PathBuf {
         &self,
         member: &Member,
         args: &BTreeMap<String, String>,
-        _limit: Duration,
+        limit: Duration,
     ) -> Result<(), Failure> {
-        super::start(member, self, args).await
+        super::start(member, self, args, limit).await
     }
 
     async fn stop(&self, member: &Member) -> Result<bool, Failure> {

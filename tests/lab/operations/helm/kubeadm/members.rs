@@ -113,13 +113,18 @@ fn damaged_wal_is_replaced_after_approval() {
 /// kubeadm's first member bootstraps an empty cluster when it loses its data. The server's own API server is down too.
 #[test]
 #[ignore = "tier: full"]
-fn own_member_is_replaced_by_policy() {
-    let policy =
-        r#"--set-json 'cluster.policy=[{"playbooks": ["etcd-replace-member"], "mode": "auto"}]'"#;
-    run_test("own_member_is_replaced_by_policy", policy, |cluster, machines| {
+fn own_member_is_replaced_without_the_api() {
+    run_test("own_member_is_replaced_without_the_api", "", |cluster, machines| {
+        // A new leader would simply send an emptied member the whole log. SIGTERM hands over the leadership.
+        if cluster.etcd.wait_leader() == "m1" {
+            machines.shell().run(1, "pkill -x etcd; pidwait -x etcd; true");
+            eventually(GENEROUS_TIMEOUT, "m1 is back", || cluster.has_three_voters());
+        }
         let (old_id, pod) = (member_id(cluster, "m1"), cluster.kubernetes.get(SERVER_POD));
         assert_no_write_is_lost(cluster, || {
             cluster.break_member(1, "rm -r /var/lib/etcd/member");
+            cluster.await_run("etcd-replace-member", "awaiting_approval");
+            cluster.approve_requests(&["etcd-replace-member"]);
             cluster.await_run("etcd-replace-member", "succeeded");
         });
         assert!(cluster.has_three_voters() && member_id(cluster, "m1") != old_id);
@@ -141,57 +146,48 @@ fn own_member_is_replaced_by_policy() {
     });
 }
 
-/// `auto` mode is not enough to run these repairs unattended.
+/// `auto` mode is not enough to run these repairs unattended. The API server of the corrupt member hangs during its
+/// replacement, and with it the kubelet.
 #[test]
 #[ignore = "tier: full"]
-fn corrupt_and_hung_members_need_approval() {
-    run_test(
-        "corrupt_and_hung_members_need_approval",
-        "--set cluster.mode=auto",
-        |cluster, machines| {
-            let (etcd, shell) = (&cluster.etcd, machines.shell());
-            let await_value = |value: &str| {
-                eventually(GENEROUS_TIMEOUT, &format!("m2 serves {value}"), || {
-                    etcd.get_serializable("m2", "marker").as_deref() == Some(value)
-                });
-            };
-            etcd.put("m1", "marker", "GOOD-VALUE").unwrap();
-            await_value("GOOD-VALUE");
-            // SIGTERM makes etcd commit its database, so that the WAL does not restore the value.
-            shell.run(
+fn only_a_policy_repairs_unattended() {
+    let flags = r#"--set cluster.mode=auto --set-json 'cluster.policy=[{"playbooks": ["etcd-replace-corrupt-member"], "mode": "auto"}]'"#;
+    run_test("only_a_policy_repairs_unattended", flags, |cluster, machines| {
+        let (etcd, shell) = (&cluster.etcd, machines.shell());
+        let await_value = |value: &str| {
+            eventually(GENEROUS_TIMEOUT, &format!("m2 serves {value}"), || {
+                etcd.get_serializable("m2", "marker").as_deref() == Some(value)
+            });
+        };
+        etcd.put("m1", "marker", "GOOD-VALUE").unwrap();
+        await_value("GOOD-VALUE");
+        // SIGTERM makes etcd commit its database, so that the WAL does not restore the value.
+        shell.run(
             2,
             "pkill -STOP -x kubelet; pkill -x etcd; pidwait -x etcd
              LC_ALL=C sed -i s/GOOD-VALUE/EVIL-VALUE/g /var/lib/etcd/member/snap/db; pkill -CONT -x kubelet",
         );
-            await_value("EVIL-VALUE");
-            etcd.raise_corrupt_alarm("m2");
-            let (run, _) = cluster.await_run("etcd-replace-corrupt-member", "awaiting_approval");
-            cluster.approve_requests(&["etcd-replace-corrupt-member"]);
-            cluster.await_run("etcd-replace-corrupt-member", "succeeded");
-            await_value("GOOD-VALUE");
-            assert!(cluster.has_three_voters() && etcd.alarm_count("m1") == 0);
-            shell.run(2, &format!("grep -rq EVIL-VALUE /var/lib/etcd/.quorate/{run}/old"));
+        await_value("EVIL-VALUE");
+        etcd.raise_corrupt_alarm("m2");
+        let (run, _) = cluster.await_run("etcd-replace-corrupt-member", "succeeded");
+        await_value("GOOD-VALUE");
+        assert!(cluster.has_three_voters() && etcd.alarm_count("m1") == 0);
+        shell.run(2, &format!("grep -rq EVIL-VALUE /var/lib/etcd/.quorate/{run}/old"));
 
-            // Without its liveness probe, the kubelet leaves a hung member alone.
-            let before = etcd.pid("m2");
-            shell.run(
-                2,
-                &format!("sed -i 's/failureThreshold: .*/failureThreshold: 999/' {MANIFEST}"),
-            );
-            eventually(GENEROUS_TIMEOUT, "m2 is back", || {
-                etcd.pid("m2") != before && cluster.has_three_voters()
-            });
-            let (hung, id) = (etcd.pid("m2"), member_id(cluster, "m2"));
-            etcd.pause("m2");
-            let (_, page) = cluster.await_run("etcd-restart-member", "awaiting_approval");
-            assert!(page.contains("no policy entry names it"), "{page}");
-            cluster.approve_requests(&["etcd-restart-member"]);
-            cluster.await_run("etcd-restart-member", "succeeded");
-            assert!(
-                cluster.has_three_voters()
-                    && etcd.pid("m2") != hung
-                    && member_id(cluster, "m2") == id
-            );
-        },
-    );
+        // Without its liveness probe, the kubelet leaves a hung member alone.
+        let before = etcd.pid("m2");
+        shell.run(2, &format!("sed -i 's/failureThreshold: .*/failureThreshold: 999/' {MANIFEST}"));
+        eventually(GENEROUS_TIMEOUT, "m2 is back", || {
+            etcd.pid("m2") != before && cluster.has_three_voters()
+        });
+        let (hung, id) = (etcd.pid("m2"), member_id(cluster, "m2"));
+        etcd.pause("m2");
+        let (_, page) = cluster.await_run("etcd-restart-member", "awaiting_approval");
+        assert!(page.contains("no policy entry names it"), "{page}");
+        cluster.approve_requests(&["etcd-restart-member"]);
+        cluster.await_run("etcd-restart-member", "succeeded");
+        assert!(
+            cluster.has_three_voters() && etcd.pid("m2") != hung && member_id(cluster, "m2") == id
+        );
+    });
 }
