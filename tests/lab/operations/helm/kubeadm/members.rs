@@ -168,7 +168,14 @@ fn only_a_policy_repairs_unattended() {
              LC_ALL=C sed -i s/GOOD-VALUE/EVIL-VALUE/g /var/lib/etcd/member/snap/db; pkill -CONT -x kubelet",
         );
         await_value("EVIL-VALUE");
+        let old_id = member_id(cluster, "m2");
         etcd.raise_corrupt_alarm("m2");
+        eventually(SHIPPED_TIMERS, "the new m2 has started", || {
+            let mut members = etcd.member_list("m3").into_iter().flatten();
+            members.any(|it| it.name == "m2" && it.id != old_id)
+        });
+        // Its liveness probe would have ended the API server by now.
+        shell.run(2, "systemctl kill --signal KILL kube-apiserver");
         let (run, _) = cluster.await_run("etcd-replace-corrupt-member", "succeeded");
         await_value("GOOD-VALUE");
         assert!(cluster.has_three_voters() && etcd.alarm_count("m1") == 0);
@@ -182,8 +189,8 @@ fn only_a_policy_repairs_unattended() {
         });
         let (hung, id) = (etcd.pid("m2"), member_id(cluster, "m2"));
         etcd.pause("m2");
-        let (_, page) = cluster.await_run("etcd-restart-member", "awaiting_approval");
-        assert!(page.contains("no policy entry names it"), "{page}");
+        cluster.await_run("etcd-restart-member", "awaiting_approval");
+        assert_eq!(etcd.pid("m2"), hung);
         cluster.approve_requests(&["etcd-restart-member"]);
         cluster.await_run("etcd-restart-member", "succeeded");
         assert!(
