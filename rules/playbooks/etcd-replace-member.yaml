@@ -6,7 +6,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-replace-member
-  description: Replace a permanently lost etcd voter on the same host.
+  description: Replace an etcd voter whose data is lost or damaged. The others keep serving, and any old data is kept.
 spec:
   destroys: member
   params:

@@ -291,9 +291,10 @@ impl Advisor<'_> {
             && self.lacks_agent(name)
         {
             let text = format!(
-                "quorate cannot repair {name}, because the agent on its node is not connected. If that machine is \
-                 gone, replace the node with kubeadm. If it has rebooted, its kubelet needs another API server \
-                 (docs/reference/helm-chart.md#etcds-agents). See every check"
+                "quorate cannot repair {name}, because the agent on its node is not connected. Its pod may be missing, \
+                 or its port blocked. If the node has rebooted, its kubelet needs another API server \
+                 (docs/reference/helm-chart.md#etcds-agents). If the machine is gone, replace it with kubeadm. See \
+                 every check"
             );
             return vec![Instruction::with(text, Command::Doctor(self.cell.name().clone()))];
         }
@@ -319,10 +320,25 @@ impl Advisor<'_> {
             );
             return vec![Instruction::with(text, inspect)];
         }
+        if let Some((name, end)) = self.member_grace_end(problem).filter(|(_, end)| *end > now) {
+            return vec![Instruction::say(format!(
+                "Wait: {name} or its host has just come back, so quorate gives it until {} to recover by itself.",
+                text::time(end)
+            ))];
+        }
         vec![Instruction::with(
             "No playbook covers this, so repair it manually. See every probe",
             inspect,
         )]
+    }
+
+    /// The member that a problem is about, and the end of its own grace period, if that began after the incident.
+    fn member_grace_end(self, problem: &Problem) -> Option<(&MemberName, Time)> {
+        let ProblemSubject::Member(name) = &problem.subject else { return None };
+        let incident = self.cell.state.incidents.get(&problem.incident?)?;
+        let grace = self.cell.response(incident.subject.response.as_str())?.grace.r#for;
+        let since = self.cell.absent_since(name).filter(|since| *since > incident.opened_at)?;
+        Some((name, since.after(grace)))
     }
 
     /// Whether the cluster has `etcd.agents`, and that of this member does not answer.

@@ -105,13 +105,13 @@ async fn stay_connected(
 ) {
     let mut errors = RepeatedErrors::default();
     while known.borrow().contains(&server) {
-        let served = async {
+        let session = async {
             let Some(stream) = connect(&settings, server).await? else { return Ok(()) };
             tracing::info!(%server, "connected to quorate");
             errors = RepeatedErrors::default();
             relay_to_agent(&settings, stream).await
         };
-        if let Err(error) = served.await {
+        if let Err(error) = session.await {
             errors.log(&server, &error);
         }
         sleep(REDIAL_INTERVAL).await;

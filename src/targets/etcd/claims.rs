@@ -231,7 +231,10 @@ pub(crate) fn claim_file_locations(cluster: &Cluster, run: RunId) -> Vec<String>
         .hosted_members()
         .iter()
         .map(|member| MemberRunPaths::new(cluster, member, run));
-    paths.map(|paths| claim::claim_file_path(&paths).display().to_string()).collect()
+    let mut files: Vec<_> =
+        paths.map(|paths| claim::claim_file_path(&paths).display().to_string()).collect();
+    files.dedup();
+    files
 }
 
 /// Renews a run's claim, to show that the run is still active.

@@ -283,8 +283,14 @@ impl<'a> Survey<'a> {
                 );
             }
         };
-        let mut findings: Vec<_> =
-            absent.into_iter().map(|(name, text)| failed(name.as_str(), text)).collect();
+        // A member with a host has answered at its URL before. It is down, which its own checks report.
+        let has_host =
+            |name: &MemberName| self.cluster.member(name.as_str()).is_some_and(Member::has_host);
+        let mut findings: Vec<_> = absent
+            .into_iter()
+            .filter(|(name, _)| !has_host(name))
+            .map(|(name, text)| failed(name.as_str(), text))
+            .collect();
         let names = text::list(found.members.iter().map(|one| &one.name));
         findings.push(Finding::new(
             Capability::Inventory,

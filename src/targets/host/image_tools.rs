@@ -114,6 +114,6 @@ mod tests {
         let other = dir.path().join("other");
         fs::write(&other, "").unwrap();
         assert_eq!(copy_of("/usr/bin/tail", &other), None);
-        assert!(copy_of("/usr/bin/tail", &database) == fs::read("/usr/bin/tail").ok());
+        assert_eq!(copy_of("/usr/bin/tail", &database), fs::read("/usr/bin/tail").ok());
     }
 }

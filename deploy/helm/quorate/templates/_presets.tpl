@@ -167,6 +167,7 @@ agents repair members) and `journalNode`.
 {{- include "quorate.setDefault" (list $settings "enabled" (not (.Values.cluster.etcd).endpoints)) -}}
 {{- if and $members .Values.agent.enabled $settings.enabled -}}
   {{- $port := $settings.port | default 9913 | int -}}
+  {{- if has $port (list 2379 2380 2381 6443 9912 10250) }}{{ fail (printf "Set agent.etcd.port to a port that is free on the etcd nodes. %d is in use there." $port) }}{{ end -}}
   {{- $_ := set .Values.resolved "agentPort" $port -}}
   {{- $section := merge (omit $members "pki") (dict "agents" (dict "listen" (printf "[::]:%d" $port))) -}}
   {{- $_ := merge .Values.cluster (dict "etcd" $section) -}}
@@ -174,6 +175,9 @@ agents repair members) and `journalNode`.
   {{- range list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" -}}
     {{- $_ := set $.Values "tolerations" (append ($.Values.tolerations | default list) (dict "key" . "operator" "Exists" "effect" "NoExecute")) -}}
   {{- end -}}
+{{- else if and $members .Values.cluster.etcd -}}
+  {{- /* Only agents use these keys, and the server refuses them without. */ -}}
+  {{- $_ := set .Values.cluster "etcd" (omit .Values.cluster.etcd "data_dir" "wal_dir" "service") -}}
 {{- end -}}
 {{- end }}
 

@@ -107,13 +107,14 @@ pub(in crate::cell) fn skipped_rungs_note(
         rungs.iter().flat_map(|rung| rung.missing_capabilities(known)).collect();
     let missing: Vec<_> =
         missing.into_iter().map(|it| format!("cannot {}", it.ability())).collect();
-    (!missing.is_empty()).then(|| {
-        let limit = if cluster.etcd.member_agents().is_some() {
-            "Through its agents, quorate repairs only single members".to_owned()
-        } else {
-            format!("With the layout `{}`, quorate {}", cluster.etcd.layout(), text::list(missing))
-        };
-        format!("{limit}, so it skipped some playbooks. {}.", doctor_advice(cluster))
+    // Agents make up for the missing capabilities wherever a member can be repaired.
+    (!missing.is_empty() && cluster.etcd.member_agents().is_none()).then(|| {
+        format!(
+            "With the layout `{}`, quorate {}, so it skipped some playbooks. {}.",
+            cluster.etcd.layout(),
+            text::list(missing),
+            doctor_advice(cluster)
+        )
     })
 }
 

@@ -10,7 +10,7 @@ use super::Observer;
 use crate::{
     base::{id::MemberName, time::Time},
     cell::{
-        ProbeState, VoterAbsence,
+        Cell, ProbeState, VoterAbsence,
         commands::types::{CommandReply, OperatorCommandError, Ticket},
         effect::{Effect, EtcdProbeRequest, TelemetryEvent},
         input::EtcdProbeResult,
@@ -93,10 +93,21 @@ impl ProbeState {
         span: Duration,
         now: Time,
     ) -> impl Iterator<Item = &str> {
-        let has_lasted = move |(_, absence): &(&MemberName, &VoterAbsence)| {
-            now.since(absence.running_since.unwrap_or(absence.since)) >= span
-        };
-        self.absences.iter().filter(has_lasted).map(|(name, _)| name.as_str())
+        let lasting = self.absences.iter().filter(move |(_, it)| now.since(it.began()) >= span);
+        lasting.map(|(name, _)| name.as_str())
+    }
+}
+
+impl VoterAbsence {
+    fn began(&self) -> Time {
+        self.running_since.unwrap_or(self.since)
+    }
+}
+
+impl Cell {
+    /// When a voter's own grace period began. It begins again when its host or its process comes back.
+    pub fn absent_since(&self, voter: &MemberName) -> Option<Time> {
+        self.probes.absences.get(voter).map(VoterAbsence::began)
     }
 }
 

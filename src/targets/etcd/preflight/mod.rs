@@ -212,7 +212,8 @@ async fn member_findings(
         DataState::Present => Ok(format!("{} holds {}", dir.display(), text::bytes(size))),
         DataState::Empty | DataState::Missing => Err(format!(
             "No member data found at {}. Correct `data_dir`, set `wal_dir` if the WAL is stored elsewhere, or mount \
-             the volume. If the member has not joined yet, no change is needed.",
+             the volume. If the data is lost, `quorate why` shows the repair. If the member has not joined yet, no \
+             change is needed.",
             dir.display()
         )),
     });

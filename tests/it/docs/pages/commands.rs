@@ -88,6 +88,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/helm/kubeadm.rs",
         r#"blocks("helm install quorate")"#,
     ),
+    (
+        "kubectl --namespace quorate rollout status ",
+        "tests/lab/operations/helm/kubeadm.rs",
+        r#"blocks("helm install quorate")"#,
+    ),
     ("helm test quorate ", "tests/lab/operations/helm/kubeadm.rs", r#"blocks("helm test")"#),
     (
         "kubectl --namespace quorate port-forward ",

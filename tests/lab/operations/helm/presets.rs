@@ -89,7 +89,7 @@ fn only_kubeadm_agents_connect_to_the_server() {
         ("kubeadm", Some(9913)),
         ("kubeadm,agent.etcd.port=7000", Some(7000)),
         ("kubeadm,agent.etcd=null", Some(9913)),
-        ("kubeadm,agent.etcd.enabled=false", None),
+        ("kubeadm,agent.etcd.enabled=false,cluster.etcd.data_dir=/data", None),
         ("kubeadm,cluster.mode=observe", None),
         ("kubeadm,cluster.etcd.endpoints[0]=https://e:2379", None),
         ("kubeadm,cluster.etcd.endpoints[0]=https://e:2379,agent.etcd.enabled=true", Some(9913)),
@@ -99,6 +99,10 @@ fn only_kubeadm_agents_connect_to_the_server() {
         let listen = rendered_config(&chart)["clusters"][0]["etcd"]["agents"]["listen"].clone();
         assert_eq!(listen, json!(port.map(|port| format!("[::]:{port}"))), "{flags}");
         let Some(port) = port else {
+            assert!(
+                rendered_config(&chart)["clusters"][0]["etcd"]["data_dir"].is_null(),
+                "{flags}"
+            );
             assert!(!json!(chart.0).to_string().contains("quorate-agents"), "{flags}");
             continue;
         };
@@ -116,6 +120,9 @@ fn only_kubeadm_agents_connect_to_the_server() {
         );
         assert!(chart.pod_spec("StatefulSet")["tolerations"].to_string().contains("unreachable"));
     }
+    let taken = terminal
+        .try_run(&format!("{HELM_TEMPLATE_COMMAND} --set preset=kubeadm,agent.etcd.port=2379"));
+    assert!(String::from_utf8_lossy(&taken.stderr).contains("2379 is in use"));
 }
 
 #[test]
