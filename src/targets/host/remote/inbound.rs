@@ -1,4 +1,4 @@
-//! Accepts the agents that connect to the server. [`crate::agent::dial`] is the other side.
+//! Accepts the agents that connect to the server. `quorate dial` is the other side.
 //!
 //! An agent opens the TCP connection and names its addresses. If the server is waiting for one of them, it starts TLS
 //! as the *client*, just as it would with etcd at that address: the agent must show the member's server certificate, and

@@ -106,7 +106,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     (
         "kubectl --namespace quorate exec quorate-0 -- cat ",
-        "tests/lab/operations/helm/kubeadm.rs",
+        "tests/lab/operations/helm/kubeadm/cluster.rs",
         "tls/ca.crt",
     ),
     (
