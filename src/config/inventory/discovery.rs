@@ -60,8 +60,8 @@ pub(super) fn read(
         sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one endpoint");
     }
     let endpoints = items.unwrap_or_default().iter().filter_map(|item| read_url(item, true, sink));
-    let listen = keys.agents.as_ref().and_then(|agents| agents.listen);
-    let agents = listen.map(|listen| MemberAgents { listen, hosts: BTreeMap::new() });
+    let address = keys.agents.as_ref().and_then(|agents| agents.listen);
+    let agents = address.map(|listen| MemberAgents { listen, hosts: BTreeMap::new() });
     Some(Discovery { endpoints: endpoints.collect(), distribution, scrape_port, agents })
 }
 
