@@ -107,7 +107,7 @@ pub(in crate::cell) fn skipped_rungs_note(
         rungs.iter().flat_map(|rung| rung.missing_capabilities(known)).collect();
     let missing: Vec<_> =
         missing.into_iter().map(|it| format!("cannot {}", it.ability())).collect();
-    // Agents make up for the missing capabilities wherever a member can be repaired.
+    // With `etcd.agents`, the note would wrongly say that quorate cannot start or stop members.
     (!missing.is_empty() && cluster.etcd.member_agents().is_none()).then(|| {
         format!(
             "With the layout `{}`, quorate {}, so it skipped some playbooks. {}.",

@@ -242,7 +242,7 @@ async fn member_findings(
         Finding::new(Capability::Data, name, data),
         Finding::new(Capability::Backups, name, room),
     ];
-    // kubeadm's first member always starts that way, so the mirror pods only cause a warning.
+    // kubeadm gives its first member `initial-cluster-state=new`. With `etcd.agents`, that is only a warning.
     if cluster.etcd.tools.is_from_image {
         return found;
     }

@@ -52,7 +52,7 @@ const KUBELET_SETTLE_TIME: Duration = Duration::from_secs(4);
 /// How long the old process has to exit before a manifest is put back: the kubelet's usual grace period plus a margin.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// How long a manifest may wait for the kubelet before a start installs it anew. While its API server hangs, as
+/// How long a manifest may wait for the kubelet before a start installs it again. While its API server hangs, as
 /// kubeadm's does without its member, a kubelet stalls for 34 s on each request about a mirror pod.
 const KUBELET_STALL_TIME: Duration = Duration::from_mins(4);
 
