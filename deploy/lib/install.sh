@@ -110,7 +110,8 @@ wanted_packages() {
     missing_build_packages
     missing_packages curl=curl ps=procps setsid=util-linux prometheus=prometheus prometheus-alertmanager=prometheus-alertmanager
     if [ "$tests" = yes ]; then
-        missing_packages openssl=openssl git=git ssh=openssh-client faketime=faketime strace=strace
+        missing_packages openssl=openssl git=git ssh=openssh-client faketime=faketime strace=strace \
+            age=age zstd=zstd
         python3 -c 'import ensurepip' 2>/dev/null || say python3-venv
     fi
     [ "$lints" = no ] || command -v shellcheck >/dev/null || say shellcheck

@@ -68,6 +68,7 @@ spec:
                 is not mounted there.
     - name: learners
       title: Report learners
+      when: '!run.rolls_back'
       foreach:
         in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner && !(m in params.members))'
         as: m

@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Restores etcd from a backup when no member has usable data. Everything written since the backup is lost.
 #
-#   quorate run etcd-restore-backup --cluster NAME --reason '…' [--set backup=RUN]
+#   quorate run etcd-restore-backup --cluster NAME --reason '…' [--set backup=RUN | --set file=PATH]
 #
 # It is refused while a voter is alive or may come back. To give up a member that has data, stop it and run
 # `quorate attest --despite-data`. That data is moved aside, not deleted. If quorate is killed while it restores onto
@@ -15,6 +15,7 @@ spec:
   destroys: data
   params:
     backup: {type: string, default: "", description: "The run of etcd-backup that took it; by default the newest."}
+    file: {type: string, default: "", description: "A snapshot file on the quorate server, instead of a backup."}
     bump: {type: int, default: 1000000000, min: 1000000,
       description: "Added to the revision, so that no client cache is ahead."}
     max_lag: {type: int, default: 100, min: 0,

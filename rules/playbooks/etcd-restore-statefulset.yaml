@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Restores an etcd StatefulSet from a backup when no pod has usable data. Everything written since the backup is lost.
 #
-#   quorate run etcd-restore-statefulset --cluster NAME --reason '…' [--set backup=RUN]
+#   quorate run etcd-restore-statefulset --cluster NAME --reason '…' [--set backup=RUN | --set file=PATH]
 #
 # It is refused while a voter is alive or may come back. At least one pod needs a bound volume, which may be empty.
 apiVersion: quorate/v1
@@ -13,6 +13,7 @@ spec:
   destroys: data
   params:
     backup: {type: string, default: "", description: "The run of etcd-backup that took it; by default the newest."}
+    file: {type: string, default: "", description: "A snapshot file on the quorate server, instead of a backup."}
     bump: {type: int, default: 1000000000, min: 1000000,
       description: "Added to the revision, so that no client cache is ahead."}
     max_lag: {type: int, default: 100, min: 0,

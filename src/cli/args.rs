@@ -160,6 +160,13 @@ pub(crate) enum CliSubcommand {
     Replicas(OutputArgs),
     /// Show which repairs are automatic, ask or are off, and which setting decided that.
     Policy(PolicyArgs),
+    /// List a cluster's backups, and show how to restore one.
+    Backups {
+        /// The cluster.
+        cluster: String,
+        #[command(flatten)]
+        shown: OutputArgs,
+    },
     /// Approve the runs that you name.
     Approve(ApproveArgs),
     /// Deny the requests of the runs that you name, and roll them back.

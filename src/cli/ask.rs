@@ -128,7 +128,11 @@ fn run_subcommand_once(
         CliSubcommand::Run(run) => start_run(asker, run, out),
         CliSubcommand::Approve(approve) => super::decide::approve(asker, approve, out),
         CliSubcommand::Deny(deny) => super::decide::deny(asker, deny, out),
-
+        CliSubcommand::Backups { cluster, shown } => {
+            let view = asker.get(&["clusters", cluster, "backups"], &[])?;
+            print_if_changed(view, shown, out, |view| output::backups::render_backups(&view))
+                .map(drop)
+        }
         CliSubcommand::Policy(args) => super::policy::print_from_server(asker, args, out),
         _ => Err(CliError::Usage("this subcommand does not use a server".into())),
     }

@@ -99,7 +99,7 @@ impl BlockingApiClient {
         let mut request = self.client.request(method, url.clone()).query(query);
         // Like a plan, `doctor` probes the cluster first and changes nothing.
         let only_looks = path == ["plans"] || path.first() == Some(&"doctor");
-        if only_looks || path == ["runs"] {
+        if only_looks || matches!(path, ["runs"] | ["clusters", _, "backups"]) {
             request = request.timeout(PLAN_TIMEOUT);
         }
         if let Some(body) = body {

@@ -25,6 +25,9 @@ pub(super) fn approve(
     }
     for_each_run(&args.runs, |run, digest| {
         let (run, mut body) = (expand_id(client, run)?, reason_body(&args.because));
+        if args.runs.len() > 1 && client.get(&["runs", &run], &[])?["ask"]["rolls_back"] == true {
+            return Err(CliError::No("A roll-back must be approved by itself.".into()));
+        }
         if let Some(digest) = args.digest.as_deref().or(digest) {
             body["digest"] = json!(expand_digest(client, &run, digest)?);
         }

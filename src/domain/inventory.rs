@@ -453,8 +453,11 @@ pub struct Backups {
     pub dir: PathBuf,
     /// The free space that a repair needs in `dir`, as a multiple of the size of the member's data.
     pub min_free_factor: f64,
-    /// The number of backups to keep per member.
+    /// The number of backups to keep per member, and of repairs whose old data is kept.
     pub keep: usize,
+    /// The tiers that replace `keep` for backups. Agents receive them with each call.
+    #[serde(skip)]
+    pub tiers: Option<crate::etcd::retention::KeepTiers>,
     /// Older backups are deleted, except for the newest one.
     pub max_age: Option<Duration>,
     /// The bucket that backups are uploaded to. Only the server uses it, so it is not sent to agents.
@@ -472,6 +475,7 @@ impl Backups {
             dir: dir.into(),
             min_free_factor: 2.0,
             keep: 7,
+            tiers: None,
             max_age: None,
             s3: None,
             journal_dir: None,

@@ -11,7 +11,7 @@ use super::{
     shell::event::EngineEvent,
     state::EngineState,
 };
-use quorate_domain::{alert::Incoming, base::id::ClusterName};
+use quorate_domain::{alert::Incoming, base::id::ClusterName, etcd::backups::BackupListing};
 use quorate_store::Store;
 
 /// The capacity of the main loop's event queue. It exceeds what effects and operators can have in flight, so a full
@@ -51,6 +51,13 @@ impl Handle {
     /// Probes a cluster from every source and waits for the results. Returns immediately for an unknown cluster.
     pub async fn probe_now(&self, cluster: ClusterName) {
         drop(self.command(OperatorCommand::Probe(cluster)).await);
+    }
+
+    /// Lists a cluster's backups from their places. `None` for an unknown cluster, or if the engine has stopped.
+    pub async fn list_backups(&self, cluster: ClusterName) -> Option<Vec<BackupListing>> {
+        let (reply, target) = oneshot::channel();
+        self.events.send(EngineEvent::Target(cluster, reply)).await.ok()?;
+        Some(target.await.ok()?.list_backups().await)
     }
 
     /// Reads the published state without involving the main loop. Returns `None` if the engine has stopped.

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use self::clusters::{cluster, doctor, health, nodes, policy, power, problems};
+use self::clusters::{backups, cluster, doctor, health, nodes, policy, power, problems};
 use self::incidents::{diagnostic, incident, loss, outage};
 pub use self::runs::queue;
 use self::runs::{
@@ -33,6 +33,7 @@ use self::runs::{
 };
 pub use self::{
     ask::{ApprovalRequestView, DenialView},
+    backups::{BackupCopyView, BackupView, BackupsView},
     change::{ChangeView, FieldChangeView},
     cluster::{
         AttestationView, ClusterView, LastLeaderObservation, ManualRecoveryView, MemberView,

@@ -20,6 +20,23 @@ pub(super) struct EvidenceSummary {
     kept: Option<i64>,
     /// Uncertainties, attestations and overridden guards.
     warnings: Vec<String>,
+    /// The backup that is restored, with its age.
+    backup: Option<String>,
+    /// What a roll-back does to the keys under each main prefix. The digest does not cover these counts.
+    key_changes: Option<Vec<PrefixChanges>>,
+}
+
+/// What a roll-back does to the keys under one prefix.
+#[derive(ToSchema)]
+pub(super) struct PrefixChanges {
+    /// The prefix. Empty for all keys outside the listed prefixes.
+    prefix: String,
+    /// The keys that only the backup has.
+    added: u64,
+    /// The keys that have another value in the backup.
+    changed: u64,
+    /// The keys that the backup lacks.
+    removed: u64,
 }
 
 /// A member's data that a run moved aside.

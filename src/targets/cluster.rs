@@ -615,6 +615,10 @@ impl Target for InventoryTarget {
         }))
     }
 
+    fn list_backups(&self) -> BoxFuture<'_, Vec<quorate_domain::etcd::backups::BackupListing>> {
+        Box::pin(async { etcd::snapshot::listing::list_everywhere(&self.entry()).await })
+    }
+
     fn survey_monitoring(&self) -> BoxFuture<'_, MonitoringSurvey> {
         Box::pin(self.with_member_access(async {
             let mut entry = self.entry();

@@ -166,6 +166,11 @@ pub trait Target: Send + Sync + Debug {
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<u64, Failure>>;
 
+    /// Lists the backups in each place that can be read without changing anything.
+    fn list_backups(&self) -> BoxFuture<'_, Vec<quorate_domain::etcd::backups::BackupListing>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// The equivalent shell commands of a call, for the approver. Values that are not known yet appear as `<…>`.
     fn commands(&self, call: &Call) -> Vec<ListedCommand>;
 

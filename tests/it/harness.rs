@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// A timeout that no operation here should reach, even on a busy machine.
-const GENEROUS_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const GENEROUS_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A server with one modelled cluster `c1` of three members.
 #[derive(Debug)]

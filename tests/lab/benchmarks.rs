@@ -33,6 +33,8 @@ use crate::{
     },
 };
 
+mod backups;
+mod clients;
 mod defrag;
 mod failed_nodes;
 mod failed_pods;
@@ -49,6 +51,11 @@ const ROUNDS: usize = 15;
 
 /// The environment variable that names the file for the results.
 const RESULTS_FILE_ENV: &str = "QUORATE_FIGURES";
+
+/// The amount of data in a large database, which `QUORATE_BENCH_MB` sets.
+fn database_megabytes() -> u32 {
+    env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap())
+}
 
 fn report_duration(name: &str, took: Duration) {
     report_figure(name, &took.as_millis().to_string());

@@ -4,6 +4,7 @@
 //! every probe, step and command.
 
 mod approval;
+pub(super) mod backups;
 pub(super) mod cluster;
 mod commands;
 mod diagnostics;

@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     discovery,
+    keep::{self, BACKUP_COUNT_RANGE, Keep, TierKeys},
     s3::{self, S3Keys},
     service::read_service,
     shared::ClusterReadContext,
@@ -43,8 +44,6 @@ use quorate_domain::{
 /// How long a backup may be kept: an hour at least, ten years at most.
 pub(super) const BACKUP_AGE_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_hours(1)..=Duration::from_hours(24 * 3650);
-/// The range of `keep`, the number of backups per member.
-pub(super) const BACKUP_COUNT_RANGE: std::ops::RangeInclusive<u32> = 1..=1000;
 
 keys! {
     pub(in crate::config) struct EtcdKeys<'n> {
@@ -154,8 +153,8 @@ keys! {
             format!("{}x", Backups::defaults_for_dir("").min_free_factor),
         );
         /// The number of recent backups to keep per member, besides those that cover as many scheduled intervals. Also
-        /// the number of repairs whose old data is kept.
-        keep: u32 = or(BACKUP_COUNT_RANGE, Backups::defaults_for_dir("").keep);
+        /// the number of repairs whose old data is kept, which is 7 if this has tiers instead of a number.
+        keep: Keep = or(parsed(Either(BACKUP_COUNT_RANGE, TierKeys::schema), keep::read), Keep::default().count);
         /// Backups older than this are deleted, except for the newest one.
         max_age: Option<Duration> = optional(BACKUP_AGE_RANGE);
         /// An S3-compatible bucket to which `etcd-backup` uploads each verified backup.
@@ -444,7 +443,8 @@ fn read_backups(
 ) -> Backups {
     let mut backups = Backups {
         min_free_factor: keys.min_free,
-        keep: keys.keep as usize,
+        keep: keys.keep.count,
+        tiers: keys.keep.tiers,
         max_age: keys.max_age,
         ..Backups::defaults_for_dir(keys.dir.unwrap_or(default_dir))
     };

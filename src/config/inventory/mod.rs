@@ -13,6 +13,7 @@ pub(super) mod endpoint;
 pub(super) mod etcd;
 mod host_services;
 pub(super) mod hosts;
+mod keep;
 mod kubernetes;
 mod maintenance;
 pub(super) mod policy;

@@ -2,23 +2,27 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::etcd::{BACKUP_AGE_RANGE, BACKUP_COUNT_RANGE};
-use crate::config::values::forms::{FILE, NAME, URL};
+use super::{
+    etcd::BACKUP_AGE_RANGE,
+    keep::{self, BACKUP_COUNT_RANGE, Keep, TierKeys},
+};
+use crate::config::values::forms::{FILE, NAME, PATH, URL};
 use quorate_domain::{
     base::id::is_name,
     inventory::{
         Backups,
-        s3::{Credentials, Encryption, S3},
+        s3::{AgeKeys, Credentials, Encryption, S3},
     },
     rules::{
         codes,
         keys::{Keys as _, keys},
         yaml::{
             Node,
-            read::{DiagnosticSink, count, read_keyword, text},
+            read::{DiagnosticSink, read_keyword, text},
         },
     },
 };
+use quorate_targets::etcd::snapshot::encoding::is_age_recipient;
 
 const AMBIENT: &[&str] = &["ambient"];
 const KEEP_ALL: &[&str] = &["all"];
@@ -43,8 +47,12 @@ keys! {
         /// The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies.
         /// `aes256` requests SSE-S3, unless that default is a KMS key.
         encryption: Encryption = or(parsed(Either(ENCRYPTIONS, KmsKeys::schema), read_encryption), "aes256");
-        /// The number of backups to keep in the bucket, or `all` to delete none. Defaults to `backups.keep`.
-        keep: Option<usize> = optional(parsed(Either(BACKUP_COUNT_RANGE, KEEP_ALL), read_keep));
+        /// Compresses each backup with zstd and encrypts it with age before the upload. If omitted, objects are plain
+        /// snapshots.
+        age: Option<AgeSettingKeys> = optional(nested());
+        /// The number of backups to keep in the bucket, tiers, or `all` to delete none. Defaults to `backups.keep`.
+        keep: Option<Keep> =
+            optional(parsed(Either(BACKUP_COUNT_RANGE, Either(KEEP_ALL, TierKeys::schema)), read_keep));
         /// Older backups are deleted from the bucket, except for the newest one. Defaults to `backups.max_age`.
         max_age: Option<Duration> = optional(BACKUP_AGE_RANGE);
     }
@@ -56,6 +64,17 @@ keys! {
         secret_access_key_file: Option<PathBuf> = required(FILE);
     }
 
+    pub(super) struct AgeSettingKeys {
+        /// The public keys, as `age-keygen` prints them. The private key of any one opens a backup.
+        recipients: Option<Vec<String>> = required(AtLeastOne(
+            List(parsed(TEXT, read_recipient)),
+            "there is no recipient",
+            "add the public key that `age-keygen` prints",
+        ));
+        /// The file with a private key. It needs to exist only during a restore.
+        identity_file: Option<PathBuf> = optional(PATH);
+    }
+
     struct KmsKeys {
         /// The ID, alias or ARN of the key for SSE-KMS.
         kms_key_id: Option<String> = required(parsed(TEXT, read_kms_key_id));
@@ -65,7 +84,13 @@ keys! {
 /// `local` supplies the default retention.
 pub(super) fn read(node: &Node, local: &Backups, sink: &mut DiagnosticSink<'_>) -> Option<S3> {
     let keys = S3Keys::read(node, sink)?;
-    let keeps_all = keys.keep == Some(S3::KEEP_ALL);
+    let keep = keys.keep.unwrap_or(Keep { count: local.keep, tiers: local.tiers });
+    let keeps_all = keep.count == S3::KEEP_ALL;
+    // After an error there are no recipients, so an upload would fail instead of being plain.
+    let age = keys.age.map(|it| AgeKeys {
+        recipients: it.recipients.unwrap_or_default(),
+        identity_file: it.identity_file,
+    });
     if let Some(max_age) = node.get("max_age").filter(|_| keeps_all) {
         let message = "`max_age` has no effect with `keep: all`";
         let help = "remove `max_age`, or set `keep` to a number";
@@ -79,16 +104,30 @@ pub(super) fn read(node: &Node, local: &Backups, sink: &mut DiagnosticSink<'_>) 
         ca_file: keys.ca_file,
         credentials: keys.credentials?,
         encryption: keys.encryption,
-        keep: keys.keep.unwrap_or(local.keep),
+        age,
+        keep: keep.count,
+        tiers: keep.tiers,
         max_age: keys.max_age.or(local.max_age).filter(|_| !keeps_all),
     })
 }
 
-fn read_keep(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<usize> {
+fn read_keep(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Keep> {
     if node.as_str().is_some() {
-        return read_keyword(node, KEEP_ALL, sink).map(|_| S3::KEEP_ALL);
+        return read_keyword(node, KEEP_ALL, sink)
+            .map(|_| Keep { count: S3::KEEP_ALL, tiers: None });
     }
-    count(node, &BACKUP_COUNT_RANGE, sink).map(|keep| keep as usize)
+    keep::read(node, sink)
+}
+
+fn read_recipient(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
+    let recipient = text(node, sink)?;
+    if !is_age_recipient(recipient) {
+        let help =
+            "use an X25519 public key, which begins with `age1`; `age-keygen -y FILE` prints it";
+        sink.add_help(&codes::BAD_NAME, &node.span, "this is not an age recipient", help);
+        return None;
+    }
+    Some(recipient.to_owned())
 }
 
 fn read_key_prefix(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {

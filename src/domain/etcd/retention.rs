@@ -4,17 +4,25 @@
 //! |---|---|
 //! | The newest, and the last of each history that may still be needed | Never |
 //! | The newest `keep`, and one for each interval of the period that `keep` scheduled backups cover | Beyond `max_age`, or for disk space |
+//! | With tiers instead: the first of each recent hour, day, week or month, and as many of the newest as the finest tier has | Likewise |
 //! | All others | After the next backup |
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use serde::{Deserialize, Serialize};
+
+pub use self::tiers::KeepTiers;
 use crate::base::{id::RunId, time::Time};
 
 #[cfg(test)]
 mod tests;
+mod tiers;
 
 /// A backup in one place, such as a member's host or a bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredBackup {
     /// The run that took it. Run IDs sort by time.
     pub run: RunId,
@@ -25,7 +33,8 @@ pub struct StoredBackup {
 }
 
 /// What is known of a backup's contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum BackupState {
     /// It has its snapshot and its metadata.
     Intact {
@@ -62,6 +71,39 @@ pub fn run_start(run: RunId) -> Time {
     Time(i64::try_from(run.0.as_u128() >> 80).unwrap_or(i64::MAX))
 }
 
+/// Why a backup is never deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum PinReason {
+    /// It is the newest.
+    Newest,
+    /// A roll-back kept it.
+    ReplacedState,
+    /// It is the last one before a rebuild or restore.
+    BeforeRebuild,
+    /// It is the last one of a history that may have ended.
+    EndOfHistory,
+    /// The revision falls at it, as when a cluster restarts empty.
+    RevisionDrop,
+    /// It or its neighbour cannot be read.
+    Unreadable,
+}
+
+impl PinReason {
+    /// The reason in a few words.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Newest => "the newest",
+            Self::ReplacedState => "replaced by a roll-back",
+            Self::BeforeRebuild => "the last before a rebuild",
+            Self::EndOfHistory => "the last of a former history",
+            Self::RevisionDrop => "the revision falls here",
+            Self::Unreadable => "it or a neighbour is unreadable",
+        }
+    }
+}
+
 /// The settings and the cluster's state that decide which backups stay. Its methods take backups newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
@@ -72,6 +114,8 @@ pub struct Retention {
     pub now: Time,
     /// The number of recent backups to keep.
     pub keep: usize,
+    /// The tiers, which replace `keep` and `interval`.
+    pub tiers: Option<KeepTiers>,
     /// Older backups expire.
     pub max_age: Option<Duration>,
     /// The interval of the scheduled backups, if there are any.
@@ -85,21 +129,21 @@ pub struct Retention {
 impl Retention {
     /// The backups that are no longer wanted, newest first.
     pub fn expired(&self, backups: &[StoredBackup]) -> Vec<RunId> {
-        let (protected, interval_backups) =
-            (self.protected(backups), self.interval_backups(backups));
-        let newest = self.newest(backups);
+        let (protected, spaced) = (self.protected(backups), self.spaced_backups(backups));
+        let (newest, keep) =
+            (self.newest(backups), self.tiers.map_or(self.keep, KeepTiers::recent));
         let (mut kept, mut expired) = (usize::from(newest.is_some()), Vec::new());
         for backup in backups.iter().filter(|backup| !protected.contains(&backup.run)) {
             let stays = match backup.intact() {
                 // The backups of a cluster that restarted empty must not displace those with its data.
                 Some(old) if newest.is_some_and(|newest| old.revision > newest.revision) => true,
                 Some(old) if self.max_age.is_some_and(|age| self.now.since(old.at) > age) => false,
-                Some(_) if kept < self.keep => {
+                Some(_) if kept < keep => {
                     kept += 1;
                     true
                 }
-                Some(old) => interval_backups.contains(&old.run),
-                None => kept < self.keep,
+                Some(old) => spaced.contains_key(&old.run),
+                None => kept < keep,
             };
             expired.extend((!stays).then_some(backup.run));
         }
@@ -109,15 +153,14 @@ impl Retention {
     /// The backups to delete, in order, until `needed_bytes` more bytes are free. `None` if deleting all that may be
     /// deleted would not free that much.
     pub fn to_free(&self, backups: &[StoredBackup], needed_bytes: u64) -> Option<Vec<RunId>> {
-        let (protected, interval_backups) =
-            (self.protected(backups), self.interval_backups(backups));
+        let (protected, spaced) = (self.protected(backups), self.spaced_backups(backups));
         let expired = self.expired(backups);
         let frees_space =
             |backup: &&StoredBackup| backup.bytes > 0 && !protected.contains(&backup.run);
         let mut candidates: Vec<_> = backups.iter().filter(frees_space).collect();
         candidates.sort_by_key(|backup| {
             let is_wanted = backup.intact().is_some() && !expired.contains(&backup.run);
-            (is_wanted, interval_backups.contains(&backup.run), backup.run)
+            (is_wanted, spaced.get(&backup.run), backup.run)
         });
         let (mut freed, mut chosen) = (0_u64, Vec::new());
         for backup in candidates {
@@ -141,20 +184,40 @@ impl Retention {
 
     /// The backups that are never deleted.
     fn protected(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
-        let intact: Vec<_> = backups.iter().filter_map(StoredBackup::intact).collect();
         let of_later_runs = backups.iter().map(|backup| backup.run).filter(|run| *run > self.run);
+        self.pinned(backups).into_keys().chain(of_later_runs).collect()
+    }
+
+    /// The backups that may still be needed, each with the reason that lasts longest.
+    pub fn pinned(&self, backups: &[StoredBackup]) -> BTreeMap<RunId, PinReason> {
+        use PinReason::{
+            BeforeRebuild, EndOfHistory, Newest, ReplacedState, RevisionDrop, Unreadable,
+        };
+        let intact: Vec<_> = backups.iter().filter_map(StoredBackup::intact).collect();
         let before_rebuilds =
             self.rebuilds.iter().filter_map(|rebuild| intact.iter().find(|it| it.run < *rebuild));
+        let replaced = intact.iter().filter(|it| self.rebuilds.contains(&it.run));
         let pinned = self.pins.iter().filter_map(|pin| intact.iter().find(|it| it.at <= *pin));
         // A fall in revision suggests that the cluster restarted empty, even if the journal that would say so is lost.
         // The newer backup stays too, so that the fall still shows once the cluster has passed the old revision.
         let around_revision_drops =
             intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
-        (before_rebuilds.chain(pinned).chain(around_revision_drops).map(|backup| backup.run))
-            .chain(self.newest(backups).map(|backup| backup.run))
-            .chain(of_later_runs)
-            .chain(around_unreadable(backups))
+        let unreadable = around_unreadable(backups).into_iter().map(|run| (run, Unreadable));
+        (self.newest(backups).map(|it| (it.run, Newest)).into_iter())
+            .chain(unreadable)
+            .chain(around_revision_drops.map(|it| (it.run, RevisionDrop)))
+            .chain(pinned.map(|it| (it.run, EndOfHistory)))
+            .chain(before_rebuilds.map(|it| (it.run, BeforeRebuild)))
+            .chain(replaced.map(|it| (it.run, ReplacedState)))
             .collect()
+    }
+
+    /// The backups that stay because of their place in time. Those with a higher rank are the last to make way.
+    fn spaced_backups(&self, backups: &[StoredBackup]) -> BTreeMap<RunId, usize> {
+        let Some(tiers) = self.tiers else {
+            return self.interval_backups(backups).into_iter().map(|run| (run, 0)).collect();
+        };
+        tiers.select(&self.intact(backups).iter().map(|it| (it.run, it.at)).collect::<Vec<_>>())
     }
 
     /// One backup per interval, going back `(keep - 1) × interval`. These stay, so that a burst of manual backups cannot

@@ -19,8 +19,12 @@ pub struct S3 {
     pub credentials: Credentials,
     /// The server-side encryption that uploads request.
     pub encryption: Encryption,
+    /// The keys with which backups are encrypted before the upload, if they are.
+    pub age: Option<AgeKeys>,
     /// The number of backups to keep. `usize::MAX` turns the retention off.
     pub keep: usize,
+    /// The tiers that replace `keep`.
+    pub tiers: Option<crate::etcd::retention::KeepTiers>,
     /// Older backups are deleted, except for the newest one.
     pub max_age: Option<Duration>,
 }
@@ -28,6 +32,15 @@ pub struct S3 {
 impl S3 {
     /// The value of `keep` that turns the retention off.
     pub const KEEP_ALL: usize = usize::MAX;
+}
+
+/// The keys of age encryption.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AgeKeys {
+    /// The public keys.
+    pub recipients: Vec<String>,
+    /// The file with a private key. It is read only for a restore.
+    pub identity_file: Option<PathBuf>,
 }
 
 /// The source of an access key.

@@ -21,6 +21,7 @@ use crate::{
         time::Time,
     },
     etcd::{
+        backups::ListedBackup,
         probe::evidence::Attestation,
         recovery::loss::{LossRecord, LossState},
     },
@@ -67,6 +68,8 @@ pub struct ClusterState {
     pub health_history: Arc<HealthHistory>,
     /// The latest results of schedulable playbooks, from both scheduled and manual runs.
     pub routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
+    /// The backups on each pod's volume, when a run last listed them.
+    pub volume_backups: SharedMap<MemberName, Vec<ListedBackup>>,
     /// The files that each run left on the hosts. Entries are never removed.
     pub retained_files: SharedMap<RunId, RetainedRunFiles>,
     /// The nodes that quorate has taken out of service, and the circuit breaker.
@@ -210,6 +213,9 @@ impl ClusterState {
             self.open_runs.retain(|id| *id != record.run);
             if run.plan.is_routine() {
                 self.routines.entry(run.plan.playbook.clone()).or_default().record_run(run);
+            }
+            for (member, backups) in super::routine::listed_backups(run) {
+                self.volume_backups.insert_mut(member, backups);
             }
         }
         Ok(())

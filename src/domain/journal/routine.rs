@@ -12,7 +12,10 @@ use crate::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::{backups::BackupRole, retention::run_start},
+    etcd::{
+        backups::{BackupRole, ListedBackup},
+        retention::run_start,
+    },
     rules::{action::ErrorKind, playbook::model::StepKind},
     run::{
         event::Outcome,
@@ -142,6 +145,16 @@ impl PlaybookRunHistory {
         let earliest = self.ended_at.after(every.min(RETRY_DELAY_MAX));
         last_success.map_or(earliest, |at| at.after(every).max(earliest))
     }
+}
+
+/// The lists of backups that a run has read, by member.
+pub(super) fn listed_backups(run: &Run) -> impl Iterator<Item = (MemberName, Vec<ListedBackup>)> {
+    run.steps.iter().filter_map(|(path, state)| {
+        let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+        let output =
+            state.output().filter(|_| call.traits.backup_role == Some(BackupRole::List))?;
+        Some((state.args["member"].as_str()?.into(), Vec::deserialize(&output["backups"]).ok()?))
+    })
 }
 
 /// The upload that a run was started to retry. `None` if its playbook took a new backup all the same.

@@ -23,7 +23,7 @@ use crate::{
         id::{IncidentId, MemberName, PlaybookName, RunId},
         time::Time,
     },
-    etcd::{probe::evidence::Attestation, recovery::loss::LossRecord},
+    etcd::{backups::ListedBackup, probe::evidence::Attestation, recovery::loss::LossRecord},
     host::machines::{BootRisks, PowerMappings},
     incident::{
         Incident,
@@ -36,8 +36,8 @@ use crate::{
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
 /// discovered members, the health history and index, and the playbooks that `observe` mode held back. Version 5 adds
-/// each incident's first failed probe, and version 6 the doubts about the history and the typed reasons of approval
-/// requests. Earlier versions are still read.
+/// each incident's first failed probe, and version 6 the doubts about the history, the typed reasons of approval
+/// requests and the backups on volumes. Earlier versions are still read.
 pub const SNAPSHOT_VERSION: u16 = 6;
 
 /// The first snapshot version that has the health history and index.
@@ -65,6 +65,8 @@ pub struct Snapshot {
     health: Vec<(ClusterComponent, UnhealthyState)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    volume_backups: BTreeMap<MemberName, Vec<ListedBackup>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "kept")]
     retained_files: Vec<(RunId, RetainedRunFiles)>,
@@ -142,6 +144,11 @@ impl Snapshot {
                 .map(|(component, unhealthy)| (component.clone(), unhealthy.clone()))
                 .collect(),
             routines: state.routines.clone(),
+            volume_backups: state
+                .volume_backups
+                .iter()
+                .map(|(name, all)| (name.clone(), all.clone()))
+                .collect(),
             retained_files: state
                 .retained_files
                 .iter()
@@ -222,6 +229,7 @@ impl Snapshot {
         };
         state.doubts = self.doubts.into();
         state.routines = self.routines;
+        state.volume_backups = self.volume_backups.into_iter().collect();
         state.retained_files = self.retained_files.into_iter().collect();
         state.disruptions = self.disruptions.into();
         state.power_mappings = self.power_mappings.into();

@@ -232,6 +232,8 @@ pub struct ActionSpec {
     pub selects_survivor: bool,
     /// Whether the action supplies a backup instead of a survivor, so that its playbook needs no survivor.
     pub supplies_backup: bool,
+    /// Whether the action keeps the state that a restore replaces, which makes its playbook a roll-back.
+    pub keeps_state: bool,
     /// Whether the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
     pub has_measurements: bool,
     /// What the action does with backups. If set, the executor tells it which ones must stay.
@@ -317,6 +319,7 @@ impl ActionSpec {
             stateless: false,
             selects_survivor: false,
             supplies_backup: false,
+            keeps_state: false,
             has_measurements: false,
             backup_role: None,
             data_size_field: None,

@@ -1,7 +1,7 @@
 //! Typed access to a step's arguments and output for the engine. A field is read only if the action's declaration or
 //! the step's kind gives it that meaning.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde_json::Value as Json;
 
@@ -15,10 +15,14 @@ use super::{
 };
 use crate::{
     base::{
-        id::{EtcdId, MemberName},
+        id::{EtcdId, MemberName, RunId},
+        text,
         time::Time,
     },
-    etcd::recovery::loss::{NewerBackup, SurvivingData},
+    etcd::{
+        recovery::loss::{NewerBackup, SurvivingData},
+        retention::run_start,
+    },
 };
 
 /// The output of an action that chooses the survivor.
@@ -41,12 +45,39 @@ pub struct SurvivorChoice {
     pub has_better_backup: bool,
     /// That backup. `None` in the output of earlier releases.
     pub newer_backup: Option<NewerBackup>,
+    /// The backup that is restored, if the data is not a member's own.
+    pub backup: Option<ChosenBackup>,
     /// Whether a member holds v2 keys.
     pub has_v2_keys: bool,
     /// Members whose data could not be chosen, and why.
     pub excluded: BTreeMap<MemberName, String>,
     /// Notes for the approver, such as which members were passed over and what was not verified.
     pub notes: Vec<String>,
+}
+
+/// The backup or snapshot file that a restore starts from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChosenBackup {
+    /// The run that took it, or the file's path.
+    name: String,
+    /// When it was taken, or when the file was last modified.
+    at: Time,
+    /// When its run started. It has every write from before then. `None` for a file.
+    pub started_at: Option<Time>,
+}
+
+impl ChosenBackup {
+    fn from_output(backup: &Value) -> Option<Self> {
+        let (name, at) = (backup.get("name")?.as_str()?, Time(backup.get("ms")?.as_int()?));
+        Some(Self { name: name.to_owned(), at, started_at: RunId::parse(name).map(run_start) })
+    }
+
+    /// Its name, time and age.
+    pub fn describe(&self, now: Time) -> String {
+        let age = text::duration(Duration::from_secs(now.since(self.at).as_secs()));
+        let verb = if self.started_at.is_some() { "taken" } else { "last modified" };
+        format!("{}, {verb} {age} ago, at {}", self.name, text::time(self.at))
+    }
 }
 
 impl SurvivorChoice {
@@ -79,6 +110,7 @@ impl SurvivorChoice {
                 let place = it.get("place")?.as_str()?.to_owned();
                 Some(NewerBackup { place, revision: it.get("revision")?.as_int()? })
             }),
+            backup: output.get("backup").and_then(ChosenBackup::from_output),
             has_v2_keys: output.get("has_v2_keys").is_some(),
             excluded,
             notes: notes.filter_map(|note| note.as_str().map(str::to_owned)).collect(),

@@ -173,6 +173,12 @@ pub struct ApprovalSummary {
     /// The response's queries with their results.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub queries: Vec<String>,
+    /// The backup that is restored, with its age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+    /// What a roll-back does to the keys. Clients keep changing these counts, so they are outside the digest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_changes: Option<Vec<crate::etcd::backups::PrefixChanges>>,
 }
 
 impl ApprovalRequest {

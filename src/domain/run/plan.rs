@@ -263,6 +263,12 @@ impl Plan {
         collect_action_calls(&self.steps).iter().any(|call| call.traits.builds_cluster)
     }
 
+    /// Whether the run returns a running cluster to a backup.
+    pub fn is_roll_back(&self) -> bool {
+        self.destroys == DestructionLevel::Data
+            && crate::rules::playbook::model::is_roll_back(&self.steps)
+    }
+
     /// Whether the run is a scheduled routine that changes etcd's database. Unlike a backup, it obeys pauses and
     /// maintenance windows.
     pub(crate) fn is_scheduled_upkeep(&self) -> bool {

@@ -166,7 +166,9 @@ fn check_data_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChec
 /// Refuses a rebuild if the run has no snapshot of this member's pod for a reason that an operator can fix, such as
 /// blocked network access. That member may have the newest data.
 fn check_pod_was_read(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
-    if facts.history.has_done(Role::Snapshot, member) {
+    // A roll-back needs only one member's data, and `state-kept` compares it with the other members' WALs.
+    let read = if facts.run.plan.is_roll_back() { Role::ReadWal } else { Role::Snapshot };
+    if facts.history.has_done(read, member) {
         return Ok(());
     }
     let member_steps = facts

@@ -15,6 +15,12 @@ pub(super) fn check_others_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckRe
     if history.is_from_backup() && history.restored_member().is_none() {
         members.extend(history.survivor());
     }
+    check_fenced(facts, members)
+}
+
+/// Requires that each member is stopped, masked and without data, or attested on a host that never answered.
+pub(super) fn check_fenced(facts: &SafetyCheckInput<'_>, members: Vec<&str>) -> SafetyCheckResult {
+    let history = facts.history;
     if !facts.has_host_access() {
         return members.into_iter().try_for_each(|member| check_pod_fenced(facts, member));
     }
@@ -54,7 +60,7 @@ pub(super) fn check_still_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckRes
 }
 
 /// The old voters apart from the survivor.
-fn other_voters<'a>(facts: &SafetyCheckInput<'a>) -> Vec<&'a str> {
+pub(super) fn other_voters<'a>(facts: &SafetyCheckInput<'a>) -> Vec<&'a str> {
     let (history, survivor) = (facts.history, facts.history.survivor());
     let mut members: Vec<_> =
         match history.survivor_choice_field("others").and_then(|others| others.as_array()) {
@@ -118,7 +124,7 @@ pub(super) fn check_no_voter_runs_without_host(facts: &SafetyCheckInput<'_>) -> 
 }
 
 /// Requires an attestation for a member whose host is unreachable, and no sign that the host is still on.
-fn check_attested_off(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
+pub(super) fn check_attested_off(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyCheckResult {
     let host = &facts.member_state(member)?.host;
     if facts.client_port_responds(member)? || facts.member_state(member)?.may_run {
         return refuse(format!(
@@ -213,7 +219,7 @@ pub(super) fn check_quorum_still_lost(facts: &SafetyCheckInput<'_>) -> SafetyChe
         if facts.member_state(voter)?.permanence.is_none() {
             return refuse(format!(
                 "The voter {voter} is alive or may come back, and has newer data than any backup. Rebuild from it with \
-                 {}. If it is lost, run {}",
+                 {}, or use etcd-roll-back if the cluster has a quorum. If it is lost, run {}",
                 if facts.has_host_access() {
                     "etcd-rebuild-hosts"
                 } else {

@@ -14,6 +14,7 @@ mod killed;
 mod membership;
 mod power;
 mod required;
+mod roll_back;
 mod services;
 mod space;
 
@@ -61,7 +62,11 @@ checks! {
     StillFenced "still-fenced" fencing::check_still_fenced,
         "Before a rebuild repeats the start of a member of its new cluster: the fenced members that have not rejoined are still stopped, masked and without data, if their hosts answer.";
     QuorumStillLost "quorum-still-lost" fencing::check_quorum_still_lost,
-        "Before a restored member starts: the old cluster has no quorum. For a restore from a backup, every voter is permanently lost.";
+        "Before a restored member starts: the old cluster has no quorum. For a restore from a backup, every voter is permanently lost. A roll-back has the next two checks instead.";
+    PlannedStop "planned-stop" roll_back::check_planned_stop,
+        "Before a roll-back takes its first member down: an operator has approved, the cluster has a quorum, every running member could be started again, and every member is on a reachable host or attested.";
+    StateKept "state-kept" roll_back::check_state_kept,
+        "Before a roll-back starts its restored member: the learners are fenced too, the run has kept a backup with every acknowledged write, and the restored revision is higher than that backup's.";
     StartIsFinal "start-is-final" fencing::check_start_is_irreversible,
         "Before a restored member starts: the step is the point of no return, or follows it.";
     ForceIsSafe "force-is-safe" fencing::check_force_is_safe,
@@ -147,6 +152,8 @@ impl Check {
             Self::OthersFenced
             | Self::StillFenced
             | Self::QuorumStillLost
+            | Self::PlannedStop
+            | Self::StateKept
             | Self::StartIsFinal
             | Self::ForceIsSafe
             | Self::LogsUnchanged

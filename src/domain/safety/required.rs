@@ -160,7 +160,8 @@ impl PendingAction<'_> {
             (Check::OthersFenced, true),
             (Check::LogsUnchanged, true),
             (Check::ForceIsSafe, self.history.is_forced_new_cluster()),
-            (Check::QuorumStillLost, true),
+            (Check::QuorumStillLost, !self.run.plan.is_roll_back()),
+            (Check::StateKept, self.run.plan.is_roll_back()),
         ])
     }
 
@@ -168,7 +169,7 @@ impl PendingAction<'_> {
         let (history, member) = (self.history, self.member());
         let Some(role) = self.role else { return Vec::new() };
         match role {
-            Role::Snapshot | Role::CopyData | Role::CheckData => {
+            Role::Snapshot | Role::CopyData | Role::CheckData | Role::TryBackup => {
                 applicable_checks([(Check::EnoughSpace, !self.has_copied_data())])
             }
             Role::Restore => {
@@ -226,6 +227,7 @@ impl PendingAction<'_> {
             | Role::FindDivergent
             | Role::DisarmAlarm
             | Role::TakeBackup
+            | Role::KeepState
             | Role::PrepareRestore
             | Role::Unmask
             | Role::Taint
@@ -246,6 +248,7 @@ impl PendingAction<'_> {
             let may_stop_last_survivor =
                 self.has_host_access && is_survivor != Some(true) && !self.history.is_from_backup();
             return applicable_checks([
+                (Check::PlannedStop, self.run.plan.is_roll_back() && self.run.quiesced.is_empty()),
                 (Check::Restartable, is_first_takedown && is_survivor != Some(false)),
                 (Check::NoEmptyBootstrap, stops && may_stop_last_survivor),
             ]);

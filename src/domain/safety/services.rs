@@ -34,7 +34,7 @@ pub(super) fn check_restartable(facts: &SafetyCheckInput<'_>) -> SafetyCheckResu
     })
 }
 
-fn restart_obstacle(service: ServiceReading<'_>) -> Option<String> {
+pub(super) fn restart_obstacle(service: ServiceReading<'_>) -> Option<String> {
     if let Some(flag_source) = service.string_field("forces") {
         Some(format!(
             "it runs with --force-new-cluster ({flag_source}), so its next start would remove the other members"

@@ -45,6 +45,8 @@ pub(crate) enum EngineEvent {
     Compacted(ClusterName, Option<CompletedSnapshot>),
     /// A task that deletes expired journal entries has ended. Holds the positions of those that it could not delete.
     Dropped(ClusterName, Vec<u64>),
+    /// A request for a cluster's target, for a read that involves no cell. It is dropped if there is no such cluster.
+    Target(ClusterName, oneshot::Sender<Arc<dyn Target>>),
     /// quorate is about to stop: no run takes another step.
     Halt,
     /// Applies a new configuration. Includes a cell for each added cluster, already restored from its journal.

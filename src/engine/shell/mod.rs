@@ -251,6 +251,11 @@ impl Engine {
                 let ticket = self.pending_replies.register(&cluster, reply);
                 self.send_cell_input(&cluster, Input::OperatorCommand(ticket, order));
             }
+            EngineEvent::Target(cluster, reply) => {
+                if let Some(slot) = self.slots.get(&cluster) {
+                    drop(reply.send(Arc::clone(&slot.target)));
+                }
+            }
             EngineEvent::Halt => self.halt_runs(),
             EngineEvent::Compacted(cluster, done) => self.handle_snapshot_result(&cluster, done),
             EngineEvent::Dropped(cluster, left) => self.handle_deletion_result(&cluster, left),

@@ -1,5 +1,6 @@
 //! Views of clusters and their parts.
 
+pub(super) mod backups;
 pub(super) mod cluster;
 pub(super) mod doctor;
 pub(super) mod health;

@@ -94,6 +94,9 @@ pub struct ApprovalRequestView {
     /// Whether a backup is restored on `survivor`, whose own data is then not kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores_backup: bool,
+    /// Whether that backup replaces a running cluster. Such a request cannot be approved together with others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolls_back: bool,
     /// The sections to display: `evidence`, `loss` or `commands`.
     #[schema(value_type = Vec<String>)]
     pub show: Vec<ApprovalSection>,
@@ -156,6 +159,7 @@ impl ApprovalRequestView {
                 && run.at >= ask.until,
             why: ask.why(),
             restores_backup: ask.survivor.is_some() && needs_no_survivor(&run.plan.steps),
+            rolls_back: run.plan.is_roll_back(),
             digest: ask.digest.clone(),
             survivor: ask.survivor.clone(),
             show: ask.show.clone(),

@@ -1,6 +1,7 @@
 //! What an approver is told about a request. The CLI, the UI and notifications only lay these facts out.
 
 use crate::{ApprovalRequestView, DenialView};
+use quorate_domain::etcd::backups::PrefixChanges;
 
 /// The topic of a fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub enum FactKind {
     NotServing,
     Survivor,
     RestoredOn,
+    Backup,
+    Keys,
     Warning,
     DataLoss,
     Alternative,
@@ -32,6 +35,8 @@ impl FactKind {
             Self::NotServing => "Not serving",
             Self::Survivor => "Survivor",
             Self::RestoredOn => "Restored on",
+            Self::Backup => "Backup",
+            Self::Keys => "Keys",
             Self::Warning => "Warning",
             Self::DataLoss => "Data loss",
             Self::Alternative => "Alternative",
@@ -45,7 +50,7 @@ impl FactKind {
 pub struct RequestFact {
     pub kind: FactKind,
     pub text: String,
-    /// The fields or objects that an effect does not quote, or the caveats of a loss.
+    /// The fields or objects that an effect does not quote, the changed keys by prefix, or the caveats of a loss.
     pub details: Vec<String>,
 }
 
@@ -80,6 +85,15 @@ impl ApprovalRequestView {
             member,
             &[],
         );
+        add(FactKind::Backup, Vec::from_iter(gist.backup), &[]);
+        if let Some(changes) = &gist.key_changes {
+            let by_prefix = changes.iter().map(|one| {
+                let prefix = if one.prefix.is_empty() { "other keys" } else { &one.prefix };
+                format!("{prefix}: {}", one.describe_counts())
+            });
+            let total = PrefixChanges::sum(changes).describe_counts();
+            add(FactKind::Keys, vec![total], &by_prefix.collect::<Vec<_>>());
+        }
         add(FactKind::Warning, gist.warnings, &[]);
         add(
             FactKind::DataLoss,

@@ -235,11 +235,13 @@ pub(crate) async fn approve(
     api.send_command(OperatorCommand::Approve { run, attribution: said, digest, max_loss }).await
 }
 
-/// The minimum role for approving a run: its response's `approval.role`, or else approver.
+/// The minimum role for approving a run: its response's `approval.role`, or else approver. A roll-back always needs an
+/// approver.
 pub(crate) fn required_approver_role(state: &EngineState, run: RunId) -> Role {
     let role = || {
         let cell = state.cell_of_run(run)?;
-        let (response, _) = cell.run_response_and_subject(cell.state.runs.get(&run)?)?;
+        let run = cell.state.runs.get(&run).filter(|run| !run.plan.is_roll_back())?;
+        let (response, _) = cell.run_response_and_subject(run)?;
         Some(response.approval.role)
     };
     role().unwrap_or(Role::Approver)

@@ -2,6 +2,7 @@
 
 pub(crate) mod alert_names;
 pub(crate) mod audit;
+pub(crate) mod backups;
 pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod health;
@@ -37,7 +38,10 @@ pub(crate) fn all_routes() -> impl Iterator<Item = (RequestClass, OpenApiRouter<
         (RequestClass::Webhook, vec![routes!(webhook::receive), routes!(webhook::receive_posted)]),
         (RequestClass::Order, command_routes()),
         (RequestClass::Read, read_routes()),
-        (RequestClass::Plan, vec![routes!(plans::plan), routes!(doctor::doctor)]),
+        (
+            RequestClass::Plan,
+            vec![routes!(plans::plan), routes!(doctor::doctor), routes!(backups::backups)],
+        ),
         (RequestClass::Stream, vec![routes!(stream::stream)]),
         (
             RequestClass::Editor,

@@ -1,6 +1,8 @@
 //! Simulated backup and drill actions.
 
-use super::{call_machine_mut, call_member_name, etcd::snapshot_output_fields};
+use super::{
+    call_machine_mut, call_member_name, etcd::snapshot_output_fields, require_stopped_machine,
+};
 use crate::world::SimClusterModel;
 use quorate_domain::rules::{
     action::{Call, CallSuccess, ErrorKind, Failure},
@@ -59,17 +61,29 @@ pub(super) fn save_backup(
     Ok(CallSuccess::new(fields, true))
 }
 
+pub(super) fn keep_state(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
+    let machine = require_stopped_machine(world, call)?;
+    let data = machine.data.clone();
+    let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "the member has no data"))?;
+    let fields = snapshot_output_fields(call, &data);
+    machine.places.insert(format!("{BACKUP_PATH}/{}", call.run), data);
+    Ok(CallSuccess::new(fields, true))
+}
+
+/// The model has each member's newest backup, and the states that roll-backs have kept. Only those can be named.
 pub(super) fn take_backup(
     world: &mut SimClusterModel,
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
+    let named = call.text("backup").filter(|run| !run.is_empty());
+    let path = named.map_or(BACKUP_PATH.to_owned(), |run| format!("{BACKUP_PATH}/{run}"));
     let places = &mut call_machine_mut(world, call)?.places;
-    let data = places.get(BACKUP_PATH).cloned();
+    let data = places.get(&path).cloned();
     let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "there is no backup"))?;
     places.insert(format!("/snapshot/{}", call_member_name(call)), data.clone());
     let fields = snapshot_output_fields(call, &data)
         .into_iter()
-        .chain([("backup_of", Value::str("before"))]);
+        .chain([("backup_of", Value::str("before")), ("named", Value::Bool(named.is_some()))]);
     Ok(CallSuccess::new(fields, true))
 }
 

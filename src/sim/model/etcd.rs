@@ -154,10 +154,10 @@ pub(super) fn read_last_wal_entry(
     let data = machine.data.as_ref().or(machine.places.get(&format!("{}/old", call.run)));
     let data = data.ok_or_else(|| Failure::new(ErrorKind::NotFound, "the member has no WAL"))?;
     let id = ("member_id", Value::str(data.id.to_string()));
-    Ok(CallSuccess::new(
-        [("index", Value::Int(data.revision + 7)), ("term", Value::Int(2)), id],
-        false,
-    ))
+    let (index, is_clean) =
+        (Value::Int(data.revision + 7), Value::Bool(machine.is_stopped_cleanly));
+    let fields = [("index", index.clone()), ("applied", index), ("stopped_cleanly", is_clean)];
+    Ok(CallSuccess::new(fields.into_iter().chain([("term", Value::Int(2)), id]), false))
 }
 
 pub(super) fn check_may_force(

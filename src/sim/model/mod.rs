@@ -82,7 +82,14 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.drill", backups::run_drill),
     rerunnable_action("etcd.find_corrupt", |world, _| corruption::find_corrupt_member(world)),
     rerunnable_action("etcd.keep_backup", backups::keep_backup),
+    rerunnable_action("etcd.keep_state", backups::keep_state),
     rerunnable_action("etcd.key_usage", upkeep::read_key_usage),
+    rerunnable_action("etcd.list_backups", |_, _| {
+        Ok(CallSuccess::new([("backups", Value::list(Vec::new()))], false))
+    }),
+    rerunnable_action("etcd.load_snapshot", |_, _| {
+        Err(Failure::new(ErrorKind::NotFound, "the model has no files"))
+    }),
     rerunnable_action("etcd.log", etcd::read_last_wal_entry),
     rerunnable_action("etcd.may_force", etcd::check_may_force),
     rerunnable_action("etcd.may_start", |_, call| turn::evaluate_may_start(call)),
@@ -105,6 +112,10 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.snapshot", etcd::take_snapshot),
     rerunnable_action("etcd.space", upkeep::read_space_usage),
     rerunnable_action("etcd.take_backup", backups::take_backup),
+    rerunnable_action("etcd.try_backup", |world, call| {
+        call_machine_mut(world, call)
+            .map(|_| CallSuccess::new([("changes", Value::list(Vec::new()))], false))
+    }),
     rerunnable_action("etcd.try_write", upkeep::try_write),
     rerunnable_action("etcd.unclaim", |world, call| {
         Ok(CallSuccess::new([], world.release_claim(call.run)))

@@ -44,6 +44,8 @@ const REQUESTS: &[RequestType] = &[
     RequestType::of::<transfer::ReadBackup>(),
     RequestType::of::<transfer::WriteBackup>(),
     RequestType::of::<transfer::CommitBackup>(),
+    RequestType::of::<etcd::snapshot::file::AdoptSnapshot>(),
+    RequestType::of::<etcd::snapshot::listing::ListBackups>(),
     RequestType::of::<preflight::hosts::ReadTools>(),
     RequestType::of::<preflight::HostPreflightRequest>(),
     RequestType::of::<host::node::look::HostProbeRequest>(),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     etcd::{
-        actions::PRUNE_BACKUPS,
+        actions::{KEEP_STATE, PRUNE_BACKUPS},
         client::auth::{EtcdTokenCache, ForwardedToken},
     },
     host::{
@@ -96,7 +96,8 @@ fn required_features(call: &Call) -> Vec<String> {
         find_action(call).map(|action| remote::features::call_features(&action.spec, call));
     // An agent that predates pins would ignore them, and delete the pinned backups.
     let pins = call.args.contains_key("pins").then(|| PRUNE_BACKUPS.to_owned());
-    declared.unwrap_or_default().into_iter().chain(pins).collect()
+    let tiers = call.args.contains_key("tiers").then(|| KEEP_STATE.to_owned()); // Likewise.
+    declared.unwrap_or_default().into_iter().chain(pins).chain(tiers).collect()
 }
 
 /// The agent request that runs `Action::read_before_state`.

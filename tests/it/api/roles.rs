@@ -4,6 +4,7 @@ use std::{
     fs,
     path::Path,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use quorate::{
@@ -18,7 +19,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use crate::harness::{TestApp, firing_alert, run_quorate, send, webhook_payload};
+use crate::harness::{GENEROUS_TIMEOUT, TestApp, firing_alert, run_quorate, send, webhook_payload};
 
 const UNKNOWN_RUN_ID: &str = "run_018f6b7e-7c1a-7000-8000-000000000001";
 const UNKNOWN_LOSS_ID: &str = "loss_018f6b7e-7c1a-7000-8000-000000000001";
@@ -87,6 +88,53 @@ async fn commands_need_role_and_reason() {
         assert_eq!(seen.code, 200, "{path}");
     }
     assert_eq!(app.get("/-/healthy").await.code, 200);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn response_cannot_lower_the_role_for_a_roll_back() {
+    const RESPONSE: &str = "
+apiVersion: quorate/v1
+kind: Response
+metadata: {name: mistake, description: A namespace was deleted.}
+spec:
+  about: custom
+  subject: [cluster]
+  signals: {gone: '{alertname=\"NamespaceGone\"}'}
+  when: 'signals.gone.firing > 0'
+  confirm: 'etcd.has_quorum'
+  grace: {for: 1s, samples: 2, max_gap: 1s}
+  ladder: [{playbook: etcd-roll-back}]
+  approval: {role: operator}
+";
+    let app = TestApp::start_from_files().await;
+    app.patient.back_up("m2");
+    fs::write(app.path("rules/responses/mistake.yaml"), RESPONSE).unwrap();
+    for role in ["operator", "approver"] {
+        fs::write(app.path(role), role).unwrap();
+    }
+    let tokens = "[{name: duty, role: operator, file: operator}, {name: sre, role: approver, file: approver}]";
+    app.replace_in_file("quorate.yaml", "watch:", &format!("api: {{tokens: {tokens}}}\nwatch:"));
+    let reloaded = app.reload().await;
+    assert_eq!(reloaded.code, 200, "{reloaded:?}");
+    let alert = firing_alert(&json!({"alertname": "NamespaceGone", "cluster": "c1"}));
+    assert_eq!(app.post_alerts(&json!([alert])).await.json["unmatched"], 0);
+    let open_request = async {
+        loop {
+            let runs =
+                send(app.request(Method::GET, "/api/v1/runs").bearer_auth("operator")).await.json;
+            if runs["items"][0]["state"] == "awaiting_approval" {
+                return runs["items"][0]["id"].as_str().unwrap().to_owned();
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let run = tokio::time::timeout(GENEROUS_TIMEOUT, open_request).await.unwrap();
+    for (token, expected) in [("operator", 403), ("approver", 200)] {
+        let request = app.request(Method::POST, &format!("/api/v1/runs/{run}/approve"));
+        let answer = send(request.json(&json!({"reason": "a test"})).bearer_auth(token)).await;
+        assert_eq!(answer.code, expected, "{answer:?}");
+    }
     app.stop().await;
 }
 

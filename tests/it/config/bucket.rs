@@ -27,6 +27,19 @@ async fn invalid_bucket_settings_are_rejected() {
         ("bucket: b, credentials: ambient, keep: all", None),
         ("bucket: b, credentials: ambient, keep: al", Some("`al` is not a valid value")),
         ("bucket: b, credentials: ambient, keep: all, max_age: 30d", Some("no effect")),
+        ("bucket: b, credentials: ambient, keep: {hourly: 24, weekly: 4}", None),
+        ("bucket: b, credentials: ambient, keep: {}", Some("has no tier")),
+        ("bucket: b, credentials: ambient, keep: {dayly: 7}", Some("`daily`")),
+        (
+            "bucket: b, credentials: ambient, age: {identity_file: absent, recipients: \
+             [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}",
+            None,
+        ),
+        ("bucket: b, credentials: ambient, age: {recipients: []}", Some("no recipient")),
+        (
+            "bucket: b, credentials: ambient, age: {recipients: [age1x]}",
+            Some("not an age recipient"),
+        ),
         ("bucket: b", Some("`credentials`")),
         ("bucket: 's3://b', credentials: ambient", Some("not a valid name")),
         ("bucket: b, credentials: ambient, prefix: a/../b", Some("not a valid key prefix")),

@@ -1,53 +1,22 @@
 //! Measures what clients notice of a defragmentation, by quorate and by `etcdctl defrag --cluster`.
 
 use std::{
-    env,
     ops::Range,
-    panic::{self, AssertUnwindSafe},
     process::Command,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
     time::{Duration, Instant},
 };
 
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{parse_timestamp, report_duration, report_figure};
+use super::{
+    clients::{failures_and_stall, write_during},
+    database_megabytes, parse_timestamp, report_duration, report_figure,
+};
 use crate::{
     harness::{LabEtcd, LabEtcdBuilder, LabTools, QuorateSetup},
     steps::{CLUSTER, await_run, await_verdict, cli_stdout},
 };
-
-/// The pause between a client's writes.
-const WRITE_INTERVAL: Duration = Duration::from_millis(20);
-
-/// One attempt to write.
-struct Attempt {
-    time: Range<Timestamp>,
-    is_acknowledged: bool,
-}
-
-/// Writes to the members in turn until `is_done` is set.
-fn write_until(etcd: &LabEtcd, members: &[&str], is_done: &AtomicBool) -> Vec<Attempt> {
-    let turns = members.iter().cycle().take_while(|_| !is_done.load(Ordering::SeqCst));
-    let attempts = turns.map(|member| {
-        thread::sleep(WRITE_INTERVAL);
-        let sent = Timestamp::now();
-        let is_acknowledged = etcd.put(member, "client", "v").is_ok();
-        Attempt { time: sent..Timestamp::now(), is_acknowledged }
-    });
-    attempts.collect()
-}
-
-/// The number of failed writes, and the longest time from sending a write until it or a later one succeeded.
-fn failures_and_stall(attempts: &[Attempt]) -> (usize, Duration) {
-    let stalls = attempts.split_inclusive(|attempt| attempt.is_acknowledged).map(|tries| {
-        tries[tries.len() - 1].time.end.duration_since(tries[0].time.start).unsigned_abs()
-    });
-    let failures = attempts.iter().filter(|attempt| !attempt.is_acknowledged).count();
-    (failures, stalls.max().unwrap_or_default())
-}
 
 /// When the member was defragmented, according to its log.
 fn defragmentation_time(etcd: &LabEtcd, member: &str) -> Range<Timestamp> {
@@ -63,19 +32,8 @@ fn defragmentation_time(etcd: &LabEtcd, member: &str) -> Range<Timestamp> {
 /// counted while that member is defragmented.
 fn measure(etcd: &LabEtcd, name: &str, defragment: impl FnOnce()) {
     let members: Vec<&str> = etcd.member_names().collect();
-    let (is_done, began) = (&AtomicBool::new(false), Instant::now());
-    let mut clients: Vec<Vec<Attempt>> = thread::scope(|scope| {
-        let targets = members.chunks(1).chain([members.as_slice()]);
-        let writers: Vec<_> =
-            targets.map(|own| scope.spawn(move || write_until(etcd, own, is_done))).collect();
-        // The scope waits for the writers, so stop them after a failure too.
-        let outcome = panic::catch_unwind(AssertUnwindSafe(defragment));
-        is_done.store(true, Ordering::SeqCst);
-        if let Err(failure) = outcome {
-            panic::resume_unwind(failure);
-        }
-        writers.into_iter().map(|writer| writer.join().unwrap()).collect()
-    });
+    let began = Instant::now();
+    let mut clients = write_during(etcd, defragment);
     report_duration(&format!("{name}_total_ms"), began.elapsed());
     let in_turn = failures_and_stall(&clients.pop().unwrap());
     let mut others = (0, Duration::ZERO);
@@ -92,11 +50,10 @@ fn measure(etcd: &LabEtcd, name: &str, defragment: impl FnOnce()) {
     }
 }
 
-/// Three members whose databases are half free. `QUORATE_BENCH_MB` sets the amount of data that is written.
+/// Three members whose databases are half free.
 fn start_fragmented_cluster() -> LabEtcd {
-    let megabytes = env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap());
     let etcd = LabEtcdBuilder::with_members(3).arg("--quota-backend-bytes=8000000000").start();
-    etcd.fragment_database("m1", megabytes);
+    etcd.fragment_database("m1", database_megabytes());
     etcd
 }
 

@@ -1,9 +1,6 @@
 //! Times the rebuild of a large database until the first accepted write, and the same restore by script.
-//!
-//! `QUORATE_BENCH_MB` sets the database size.
 
 use std::{
-    env,
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -13,8 +10,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    confirmation_time, destroy_majority, parse_timestamp, peak_memory_kb, report_duration,
-    report_figure,
+    confirmation_time, database_megabytes, destroy_majority, parse_timestamp, peak_memory_kb,
+    report_duration, report_figure,
 };
 use crate::{
     harness::{LabEtcd, LabEtcdBuilder, LabQuorate, LabTools, QuorateSetup, eventually, repo_path},
@@ -23,9 +20,8 @@ use crate::{
 
 /// Fills a cluster and destroys its majority. Returns once the rebuild awaits approval, with the ID of its run.
 fn start_rebuild() -> (LabEtcd, LabQuorate, String) {
-    let megabytes = env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap());
     let etcd = LabEtcdBuilder::with_members(3).arg("--quota-backend-bytes=8000000000").start();
-    let revision = etcd.put_megabytes("m1", megabytes);
+    let revision = etcd.put_megabytes("m1", database_megabytes());
     let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).with_grace_period(SHORT_GRACE).start();
     lose_quorum(&etcd, &quorate, revision);
     let id = await_run(&quorate, &["awaiting_approval"])["id"].as_str().unwrap().to_owned();
@@ -48,7 +44,7 @@ fn await_first_write(etcd: &LabEtcd) {
 }
 
 /// Reports each step that began before `until`: its start in milliseconds after `from`, its duration and its path.
-fn report_steps(run: &Value, from: Timestamp, until: Timestamp) {
+pub(super) fn report_steps(run: &Value, from: Timestamp, until: Timestamp) {
     // Loops and calls have no times of their own.
     let is_timed = |step: &&Value| step["state"] == "done" && step["started_at"].is_string();
     for step in run["steps"].as_array().unwrap().iter().filter(is_timed) {

@@ -1,8 +1,6 @@
 //! Measures the memory that the server needs to take and upload a large backup.
 
-use std::env;
-
-use super::{peak_memory_kb, report_figure};
+use super::{database_megabytes, peak_memory_kb, report_figure};
 use crate::{
     harness::{GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabS3Server, QuorateSetup, eventually},
     rebuild::{bucket::S3_SETTINGS_POINTER, server_backups::endpoints_setup},
@@ -23,15 +21,13 @@ fn from_endpoints() {
     measure_backup(endpoints_setup, "to_server[m1].save");
 }
 
-/// Backs up a cluster of one to a bucket. `step` is the step that keeps the backup. `QUORATE_BENCH_MB` sets the
-/// database size.
+/// Backs up a cluster of one to a bucket. `step` is the step that keeps the backup.
 fn measure_backup(setup: fn(&LabEtcd) -> QuorateSetup, step: &str) {
-    let megabytes = env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap());
     let (s3, etcd) = (
         LabS3Server::start(),
         LabEtcdBuilder::with_members(1).arg("--quota-backend-bytes=8000000000").start(),
     );
-    etcd.put_megabytes("m1", megabytes);
+    etcd.put_megabytes("m1", database_megabytes());
     let mut quorate = setup(&etcd).set(S3_SETTINGS_POINTER, s3.settings()).start();
     await_verdict(&quorate, "single");
     let server = quorate.daemon().pid().unwrap().to_string();

@@ -8,6 +8,7 @@ use crate::{
         LabSshClient, Machines, eventually,
     },
     membership::replacement,
+    rebuild::{bucket::run_until, roll_back::assert_rolls_back_and_forth},
     steps::{
         CLUSTER, REPAIR_TIMEOUT, assert_new_cluster, assert_rebuilt, auto_mode_setup,
         await_decision_reason, await_healthy_at_revision, await_run, cli_stdout, cluster_view,
@@ -259,5 +260,24 @@ fn rke2_pods_are_observed_without_changes() {
             (file_checksums(shell), etcd.pid("m1"), runs(&quorate).len()),
             (manifests, survivor, 0)
         );
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn kubeadm_roll_back_can_be_rolled_back() {
+    let test = "platforms::static_pods::kubeadm_roll_back_can_be_rolled_back";
+    HostNamespaces::run_test(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), start_kubeadm_cluster(&machines));
+        let manifests = file_checksums(shell);
+        run_until(&quorate, &["etcd-backup"], "succeeded");
+        assert_rolls_back_and_forth(&etcd, &quorate, 100);
+        assert_eq!(file_checksums(shell), manifests);
+        for told in
+            [quorate.cli(&["backups", CLUSTER]).stdout, runs(&quorate)[1]["ask"].to_string()]
+        {
+            assert!(told.contains("/etc/kubernetes/pki"), "{told}");
+        }
     });
 }

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::domain::{base::id::RunId, etcd::retention::run_start};
+use quorate::domain::{
+    base::{id::RunId, time::Time},
+    etcd::retention::run_start,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -257,4 +260,31 @@ fn missing_backups_are_reported_and_a_pause_stops_none() {
         assert!(shown.contains("The newest backup was taken"), "{shown}");
         assert!(!shown.contains("WARN backups") && !shown.contains("no record of"), "{shown}");
     }
+}
+
+/// Copies of a first backup, dated back, stand for those of earlier days.
+#[test]
+#[ignore = "tier: full"]
+fn tiers_keep_one_backup_of_each_day() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).with_agents();
+    let quorate =
+        setup.set("/clusters/0/etcd/backups/keep", json!({"hourly": 1, "daily": 3})).start();
+    await_revision(&quorate, etcd.put_many("m1", "k", 5));
+    let (first, dir) = (back_up(&quorate), kept_dir(&etcd.dir().join("backups")).join("m1"));
+    let mut note: Value =
+        serde_json::from_slice(&fs::read(dir.join(format!("{first}.json"))).unwrap()).unwrap();
+    let today = run_start(RunId::parse(&first).unwrap()).0 / 86_400_000;
+    let dated = [(3, 9), (2, 9), (2, 10), (1, 9), (1, 10)].map(|(days_ago, hour)| {
+        let at = Time(((today - days_ago) * 24 + hour) * 3_600_000);
+        let run = RunId(uuid::Uuid::from_u128(u128::try_from(at.0).unwrap() << 80)).to_string();
+        (note["run"], note["at"]) = (json!(run), json!(at));
+        fs::write(dir.join(format!("{run}.json")), note.to_string()).unwrap();
+        fs::copy(dir.join(format!("{first}.db")), dir.join(format!("{run}.db"))).unwrap();
+        run
+    });
+    let second = back_up(&quorate);
+    let is_same_day = run_start(RunId::parse(&second).unwrap()).0 / 86_400_000 == today;
+    let expected = [dated[1].clone(), dated[3].clone(), first, second];
+    assert_eq!(backups_in(&dir), expected[usize::from(!is_same_day)..]);
 }

@@ -1,5 +1,6 @@
 //! Backups in an S3 bucket, and restores from it.
 
+mod encryption;
 mod refusals;
 
 use std::fs;
@@ -26,7 +27,7 @@ fn with_bucket(etcd: &LabEtcd, s3: &LabS3Server) -> QuorateSetup {
     auto_mode_setup(etcd).with_agents().set(S3_SETTINGS_POINTER, s3.settings())
 }
 
-fn manual_run_args<'a>(playbook: &[&'a str]) -> Vec<&'a str> {
+pub(crate) fn manual_run_args<'a>(playbook: &[&'a str]) -> Vec<&'a str> {
     [&["run"], playbook, &["--cluster", CLUSTER, "--reason", "test"]].concat()
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn run_until(quorate: &LabQuorate, playbook: &[&str], state: &str) ->
 
 /// Backs up the cluster once it has reached a revision. Returns the run's ID.
 #[track_caller]
-fn back_up(etcd: &LabEtcd, quorate: &LabQuorate, revision: i64) -> String {
+pub(crate) fn back_up(etcd: &LabEtcd, quorate: &LabQuorate, revision: i64) -> String {
     etcd.member_names().for_each(|name| await_member_at(etcd, name, revision));
     await_healthy_at_revision(quorate, revision);
     run_until(quorate, &["etcd-backup"], "succeeded")["id"].as_str().unwrap().to_owned()
@@ -67,7 +68,7 @@ pub(crate) fn await_all_lost(quorate: &LabQuorate) {
 }
 
 #[track_caller]
-fn assert_contains(text: &impl ToString, expected: &str) {
+pub(crate) fn assert_contains(text: &impl ToString, expected: &str) {
     let text = text.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(text.contains(expected), "{expected:?} is not in: {text}");
 }

@@ -7,7 +7,7 @@ use crate::{
     base::id::MemberName,
     etcd::probe::{evidence::LastKnownState, observation::Observation},
     rules::{
-        action::{Call, CallSuccess, ChangeScope},
+        action::{Call, CallSuccess, ChangeScope, string_list},
         bindings::loss_value,
         expr::Value,
         output::SurvivorChoice,
@@ -70,6 +70,8 @@ impl RunExecutor<'_> {
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(last_known.epoch.cluster_id.to_string())));
             fields.push(("highest", Value::Int(last_known.highest_revision)));
+            let ids = last_known.quorum_read.members.values().map(|listed| listed.id);
+            fields.push(("ids", string_list(ids)));
             // Omit the stored peer URLs of a member whose address in the inventory has changed, so that the action uses
             // the new address.
             let has_new_address = |name: &str| {

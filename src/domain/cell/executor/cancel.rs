@@ -158,6 +158,9 @@ impl RunExecutor<'_> {
         run: RunId,
         probe: &Observation,
     ) -> bool {
+        if self.active_run().is_some_and(|run| run.plan.is_roll_back()) {
+            return false; // It is meant to stop a majority.
+        }
         let is_untrusted_cluster_serving =
             probe.evidence.quorum_read.is_some() && probe.judgement.is_unknown();
         let why = if probe.judgement.is_majority_alive() {
@@ -200,6 +203,9 @@ impl RunExecutor<'_> {
         let (id, incident) = (run.id, run.incident);
         let probe = self.draft.cell.last_observation();
         let is_majority_alive = probe.is_some_and(|probe| probe.judgement.is_majority_alive());
+        if is_cancellable_rebuild(run) && run.plan.is_roll_back() {
+            return self.cancel_roll_back_without_quorum();
+        }
         if is_cancellable_rebuild(run) && !run.quiesced.is_empty() && is_majority_alive {
             self.cancel(id, MAJORITY_RETURNED_MESSAGE);
             return;
@@ -255,6 +261,18 @@ impl RunExecutor<'_> {
         *cancel_streak = if why.is_some() { *cancel_streak + 1 } else { 0 };
         if let Some(why) = why.filter(|_| *cancel_streak >= 2) {
             self.cancel(id, &why);
+        }
+    }
+
+    /// Cancels a roll-back that has stopped no member, once two consecutive probes show that quorum is lost. It could
+    /// not proceed, and would hold up the repair.
+    fn cancel_roll_back_without_quorum(&mut self) {
+        let probe = self.draft.cell.last_observation();
+        let is_in_the_way = self.active_run().is_some_and(|run| run.quiesced.is_empty())
+            && probe.is_some_and(|probe| probe.judgement.lacks_quorum());
+        self.work.cancel_streak = if is_in_the_way { self.work.cancel_streak + 1 } else { 0 };
+        if self.work.cancel_streak >= 2 {
+            self.cancel(self.run, "etcd has lost quorum, which a roll-back needs.");
         }
     }
 

@@ -331,10 +331,11 @@ impl<'d> RunExecutor<'d> {
     }
 
     /// Whether the run's response still confirms the fault, by `probe` or else the last probe. A manual run counts as
-    /// confirmed if it destroys nothing, or if it has no response and is not a rebuild.
+    /// confirmed if it destroys nothing, or if it has no response and is not a rebuild. So does every roll-back.
     fn is_fault_still_confirmed(&self, run: RunId, probe: Option<&Observation>) -> bool {
         let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
-        if run.incident.is_none() && run.plan.destroys == DestructionLevel::Nothing {
+        let is_harmless = run.incident.is_none() && run.plan.destroys == DestructionLevel::Nothing;
+        if is_harmless || run.plan.is_roll_back() {
             return true; // Trust the operator who started it.
         }
         let Some((response, subject)) = self.draft.cell.run_response_and_subject(run) else {

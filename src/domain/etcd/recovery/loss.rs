@@ -48,6 +48,9 @@ pub struct Loss {
     /// A backup that has writes which the survivor lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_backup: Option<NewerBackup>,
+    /// For a roll-back, the backup in which it keeps the replaced state. It has the ID of that run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_backup: Option<RunId>,
 }
 
 /// A backup with a higher revision than the survivor.
@@ -108,6 +111,10 @@ pub enum UnboundedReason {
     LostHistory,
     /// An operator accepted a cluster that was restored or recreated outside quorate.
     NewHistory,
+    /// The cluster accepts writes until a roll-back stops it.
+    StillServing,
+    /// A roll-back restores a backup whose revisions cannot be compared with the cluster's.
+    OtherHistory,
 }
 
 /// The period whose writes may be lost. Either end can be unknown.
@@ -211,6 +218,7 @@ impl Loss {
             clients,
             locations,
             newer_backup: None,
+            kept_backup: None,
         }
     }
 
@@ -227,12 +235,14 @@ impl Loss {
             clients: Vec::new(),
             locations: BTreeSet::new(),
             newer_backup: None,
+            kept_backup: None,
         }
     }
 
-    /// Whether it is proven that nothing is lost.
+    /// Whether it is proven that nothing is lost. It never is for a roll-back, because changes to users and leases have
+    /// no revision.
     pub fn is_proven_zero(&self) -> bool {
-        matches!(self.upper, LossUpperBound::Read { most: 0, .. })
+        matches!(self.upper, LossUpperBound::Read { most: 0, .. }) && self.kept_backup.is_none()
     }
 
     fn has_v2_keys(&self) -> bool {

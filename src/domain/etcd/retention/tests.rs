@@ -33,6 +33,7 @@ fn rule(minute: u32, keep: usize) -> Retention {
         run: run(minute),
         now: at(minute),
         keep,
+        tiers: None,
         max_age: None,
         interval: None,
         rebuilds: Vec::new(),
@@ -57,6 +58,50 @@ fn only_intact_older_backups_count() {
 fn fall_in_revision_outlasts_higher_revisions() {
     let backups = [intact(5, 1025), intact(4, 1000), intact(3, 1), intact(2, 21), intact(1, 20)];
     assert_eq!(rule(5, 1).expired(&backups), [4, 1].map(run));
+}
+
+#[test]
+fn replaced_state_is_pinned_with_its_predecessor() {
+    let backups = same_revision([9, 7, 5, 3, 1]);
+    let rule = Retention { rebuilds: vec![run(5)], ..rule(9, 1) };
+    assert_eq!(rule.expired(&backups), [7, 1].map(run));
+    let reasons =
+        [(3, PinReason::BeforeRebuild), (5, PinReason::ReplacedState), (9, PinReason::Newest)];
+    assert_eq!(rule.pinned(&backups), reasons.map(|(minute, why)| (run(minute), why)).into());
+}
+
+/// Takes a backup at each of these minutes, and applies the tiers after each.
+fn keep_with_tiers(tiers: KeepTiers, minutes: impl Iterator<Item = u32>) -> Vec<StoredBackup> {
+    let mut backups = Vec::new();
+    for minute in minutes {
+        backups.insert(0, intact(minute, 100));
+        let expired = Retention { tiers: Some(tiers), ..rule(minute, 7) }.expired(&backups);
+        backups.retain(|backup| !expired.contains(&backup.run));
+    }
+    backups
+}
+
+#[test]
+fn tiers_keep_the_first_of_each_period() {
+    const DAY: u32 = 24 * 60;
+    let tiers = KeepTiers { hourly: 24, daily: 7, weekly: 4, monthly: 2 };
+    // The last backup is on Tuesday, 10 February 1970, at 05:10.
+    let backups = keep_with_tiers(tiers, (0..=40 * 24 + 5).map(|hour| hour * 60 + 10));
+    let hours = (39 * 24 + 6..=40 * 24 + 5).rev().map(|hour| hour * 60 + 10);
+    let days = [39, 38, 37, 36, 35, 34, 32, 31, 25, 18, 0].map(|day| day * DAY + 10);
+    let kept: Vec<_> = backups.iter().map(|backup| backup.run).collect();
+    assert_eq!(kept, hours.chain(days).map(run).collect::<Vec<_>>());
+
+    let rule = Retention { tiers: Some(tiers), ..rule(40 * DAY + 310, 7) };
+    let freed = rule.to_free(&backups, 10 * 33).unwrap();
+    assert_eq!((freed[0], freed[32]), (run(39 * DAY + 370), run(10)), "the finest tier goes first");
+}
+
+#[test]
+fn tiers_outlast_a_burst_of_manual_backups() {
+    let tiers = KeepTiers { hourly: 3, ..KeepTiers::default() };
+    let backups = keep_with_tiers(tiers, [0, 60, 120].into_iter().chain(121..130));
+    assert_eq!(backups, same_revision([129, 128, 127, 120, 60, 0]));
 }
 
 #[test]

@@ -179,6 +179,12 @@ impl ActionSpec {
         Self { supplies_backup: true, ..self }
     }
 
+    /// Declares that the action keeps the state that a restore replaces, which makes its playbook a roll-back.
+    #[must_use]
+    pub fn keeps_replaced_state(self) -> Self {
+        Self { keeps_state: true, role: Some(Role::KeepState), ..self }
+    }
+
     /// Declares that the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
     #[must_use]
     pub fn reports_measurements(self) -> Self {

@@ -20,6 +20,10 @@ pub enum Role {
     Snapshot,
     /// Selects a backup to restore.
     TakeBackup,
+    /// Starts etcd on a disposable copy of that backup.
+    TryBackup,
+    /// Keeps a stopped member's data as a backup, so that a running cluster can be replaced.
+    KeepState,
     /// Copies a member's data directory.
     CopyData,
     /// Tries to open a copy of a member's data.

@@ -47,6 +47,9 @@ records! {
     RUN = pub(crate) fn run_value(run: &Run) {
         /// In playbooks: the ID of this run.
         id: Str => &run.id.to_string();
+        /// In playbooks: whether this run returns a running cluster to a backup, as it does if the playbook has an
+        /// `etcd.keep_state` step.
+        rolls_back: Bool => run.plan.is_roll_back();
         pending_upload: Record(UPLOAD) =>
             run.plan.manual_or_scheduled.as_ref().and_then(|it| it.pending_upload.as_ref()).map(upload_value);
     }

@@ -57,6 +57,11 @@ steps:
             etcd.verify_snapshot: {member: "${m}", snapshot: "${steps.snapshot.output}"}
           - name: keep
             etcd.keep_backup: {member: "${m}", snapshot: "${steps.snapshot.output}"}
+          # `quorate backups` cannot read a volume, and shows this list instead.
+          - name: list_backups
+            when: 'cluster.etcd.layout == "statefulset"'
+            on_error: continue
+            etcd.list_backups: {member: "${m}"}
           - name: kept_at
             record:
               note: >-

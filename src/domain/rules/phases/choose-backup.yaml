@@ -2,16 +2,17 @@ title: Choose the newest backup
 after: [find-backup]
 steps:
     - name: choose
-      etcd.choose_survivor: {among: "${steps.find.output}", unread: "${steps.find.why}"}
+      etcd.choose_survivor: {among: ["${steps.find.output}", "${steps.from_file.output}"], unread: "${steps.find.why}"}
       register: chosen
     - name: can_start
       require: {check: restartable, member: "${chosen.member}"}
 
     # Read the WAL of members that were attested despite having data. `logs-unchanged` compares against it.
+    # A roll-back reads the WALs after its stop.
     - name: logs
       on_error: continue
       foreach:
-        in: '([chosen.member] + chosen.others).filter(m, hosts[hosts.of_member(m)].reachable)'
+        in: '([chosen.member] + chosen.others).filter(m, !run.rolls_back && hosts[hosts.of_member(m)].reachable)'
         as: m
         do:
           - name: lies
@@ -32,6 +33,24 @@ steps:
       etcd.prepare_restore:
         member: "${chosen.member}"
         snapshot: "${chosen.snapshot}"
-        bump: "${params.bump + (has(chosen.behind) ? chosen.behind : 0)}"
+        bump: "${params.bump + chosen.gap}"
         peers: "${chosen.peers[chosen.member]}"
       finally: [{etcd.discard_prepared: {member: "${chosen.member}"}}]
+
+    # Before a running cluster is stopped or a foreign file is trusted, start etcd on a copy and log in to it.
+    - name: trial
+      let:
+        is_serving: 'chosen.member in etcd.following'
+      when: 'run.rolls_back || size(steps.from_file.output) > 0'
+      etcd.try_backup:
+        member: "${chosen.member}"
+        against: '${!run.rolls_back ? "" : is_serving ? chosen.member : etcd.following[0]}'
+
+    # The leader usually has the most complete data, which a roll-back keeps.
+    - name: space_to_keep
+      foreach:
+        in: 'run.rolls_back ? etcd.leaders : []'
+        as: m
+        do:
+          - name: leader_space
+            require: {check: enough-space, member: "${m}"}

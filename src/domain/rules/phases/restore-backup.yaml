@@ -1,5 +1,5 @@
 title: Restore the backup
-after: [fence-all]
+after: [fence-all, stop-cluster]
 needs_approval: true
 steps:
     - name: restore
@@ -7,7 +7,7 @@ steps:
         member: "${chosen.member}"
         snapshot: "${chosen.snapshot}"
         to: new
-        bump: "${params.bump + (has(chosen.behind) ? chosen.behind : 0)}"
+        bump: "${params.bump + chosen.gap}"
         peers: "${chosen.peers[chosen.member]}"
       timeout: 10m
       register: restored

@@ -175,6 +175,13 @@ pub fn needs_no_survivor(steps: &[Step]) -> bool {
     collect_action_calls(steps).iter().any(|call| call.traits.supplies_backup)
 }
 
+/// Whether these steps return a running cluster to a backup, and keep the state that they replace.
+pub(crate) fn is_roll_back(steps: &[Step]) -> bool {
+    let calls = collect_action_calls(steps);
+    calls.iter().any(|call| call.traits.keeps_state)
+        && calls.iter().any(|call| call.traits.supplies_backup)
+}
+
 /// A summary of a playbook, used to check the playbooks that call it.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]

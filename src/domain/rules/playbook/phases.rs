@@ -26,7 +26,7 @@ const PHASE_SOURCES: &[(&str, &str)] = sources![
     "restart-api-servers", "restart-hung-members", "restart-kubelet", "restart-member", "restart-network",
     "restore-backup", "restore-pod", "restore-pod-backup", "restore-survivor", "retire-member", "retire-old-member",
     "retire-pod", "snapshot-pods", "snapshot-survivors", "start-in-order", "start-restored", "start-restored-pod",
-    "stop-blank-members", "swap-data", "verify-cluster",
+    "stop-blank-members", "stop-cluster", "stop-pods", "swap-data", "verify-cluster",
 ];
 
 static PHASES: LazyLock<Vec<Phase>> =
@@ -47,6 +47,8 @@ pub struct Phase {
     pub(crate) needs_approval: bool,
     /// The boolean parameters that it reads if the playbook has them.
     pub(crate) switches: Vec<String>,
+    /// Likewise, the string parameters.
+    pub(crate) options: Vec<String>,
     pub(crate) steps: Node,
     pub(crate) text: &'static str,
 }
@@ -65,6 +67,7 @@ impl Phase {
             after: names("after"),
             before: names("before"),
             switches: names("switches"),
+            options: names("options"),
             needs_approval: root.get("needs_approval").is_some(),
             steps: root.get("steps").expect("every built-in phase has steps").clone(),
             text,

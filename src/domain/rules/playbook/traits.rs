@@ -64,6 +64,9 @@ pub struct ActionTraits {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "replaces_survivor")]
     pub supplies_backup: bool,
+    /// Whether the action keeps the state that a restore replaces.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_state: bool,
     /// Whether the output contains measurements to record, such as a backup's size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "measures")]
@@ -113,6 +116,7 @@ impl From<&ActionSpec> for ActionTraits {
             stateless: spec.stateless,
             selects_survivor: spec.selects_survivor,
             supplies_backup: spec.supplies_backup,
+            keeps_state: spec.keeps_state,
             has_measurements: spec.has_measurements,
             backup_role: spec.backup_role,
             data_size_field: spec.data_size_field.map(str::to_owned),

@@ -92,6 +92,7 @@ fn approval_shows_only_listed_sections() {
         clients,
         locations: [].into(),
         newer_backup: None,
+        kept_backup: None,
     });
     let listing =
         crate::run::listing::CommandListing { lines: vec!["c".into()], ..ask.listing.clone() };

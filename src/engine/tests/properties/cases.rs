@@ -59,6 +59,8 @@ pub(super) const REPLACE_POD: PlaybookCase = automatic("etcd-replace-pod");
 pub(super) const REJOIN_POD: PlaybookCase = automatic("etcd-rejoin-pod");
 pub(super) const K3S_CLUSTER_RESET: PlaybookCase = automatic("k3s-cluster-reset");
 pub(super) const RESTORE_STATEFULSET: PlaybookCase = automatic("etcd-restore-statefulset");
+pub(super) const ROLL_BACK: PlaybookCase = automatic("etcd-roll-back");
+pub(super) const ROLL_BACK_STATEFULSET: PlaybookCase = automatic("etcd-roll-back-statefulset");
 pub(super) const NODE_FENCE: PlaybookCase = automatic("node-fence");
 pub(super) const NODE_REBOOT: PlaybookCase = automatic("node-reboot");
 pub(super) const NODE_DIAGNOSE: PlaybookCase = automatic("node-diagnose");
@@ -69,7 +71,7 @@ pub(super) const DEFRAGMENT: PlaybookCase = automatic("etcd-defragment");
 const COMPACT: PlaybookCase = automatic("etcd-compact");
 const MOVE_LEADER: PlaybookCase = automatic("etcd-move-leader");
 
-pub(super) const CASES: [PlaybookCase; 41] = [
+pub(super) const CASES: [PlaybookCase; 43] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -102,6 +104,8 @@ pub(super) const CASES: [PlaybookCase; 41] = [
     REJOIN_POD,
     K3S_CLUSTER_RESET,
     RESTORE_STATEFULSET,
+    ROLL_BACK,
+    ROLL_BACK_STATEFULSET,
     NODE_FENCE,
     NODE_REBOOT,
     NODE_DIAGNOSE,
@@ -205,6 +209,8 @@ impl PlaybookCase {
             | "network-apply"
             | "etcd-backup"
             | "etcd-drill"
+            | "etcd-roll-back"
+            | "etcd-roll-back-statefulset"
             | "etcd-defragment"
             | "etcd-compact"
             | "etcd-move-leader"
@@ -248,6 +254,10 @@ impl PlaybookCase {
         bed.advance_secs(30).await;
         if self.playbook.starts_with("etcd-restore-") {
             bed.target.back_up("m2");
+        }
+        if self.playbook.starts_with("etcd-roll-back") {
+            bed.target.back_up("m2");
+            bed.target.write_as_client(5);
         }
         let (wrong, _) = self.failures_and_alert();
         for (member, state) in wrong {

@@ -163,6 +163,14 @@ async fn free_space_handles_any_call_failure() {
     assert!(undone > 8 && parked == 0, "{undone} were undone, {parked} parked");
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn roll_back_handles_any_call_failure() {
+    let calls = fault_free_calls(cases::ROLL_BACK).await;
+    let (undone, parked) = simulate_each_call_failing(cases::ROLL_BACK, &calls).await;
+    assert!(undone > 30 && parked > 20, "{undone} were undone, {parked} parked");
+}
+
 /// Covers requirements A1, A2, E8, E23, E24 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]
@@ -175,6 +183,7 @@ async fn other_playbooks_handle_any_call_failure() {
         cases::MOVE_MEMBER,
         cases::RESTART_MEMBER,
         cases::FREE_SPACE,
+        cases::ROLL_BACK,
     ]
     .map(|case| case.playbook);
     for case in CASES.iter().filter(|case| !tested_above.contains(&case.playbook)) {

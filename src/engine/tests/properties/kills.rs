@@ -188,6 +188,18 @@ async fn statefulset_restore_survives_any_kill() {
     assert_survives_kills(cases::RESTORE_STATEFULSET, KillTiming::InTurns).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn roll_back_survives_any_kill() {
+    assert_survives_kills(cases::ROLL_BACK, KillTiming::Both).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn statefulset_roll_back_survives_any_kill() {
+    assert_survives_kills(cases::ROLL_BACK_STATEFULSET, KillTiming::InTurns).await;
+}
+
 /// Covers requirements B12, E18, E22 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]

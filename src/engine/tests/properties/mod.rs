@@ -32,10 +32,11 @@ use quorate_sim::FakeTarget;
 use quorate_store::{Store, StreamName};
 
 /// Actions that may take effect again when they are repeated, because they clean up after themselves.
-const REPEATABLE_ACTIONS: [&str; 24] = [
+const REPEATABLE_ACTIONS: [&str; 25] = [
     "host.certificates.renew",
     "host.run", // Repeated only when an operator resumes the run.
     "etcd.keep_backup",
+    "etcd.keep_state",
     "etcd.take_backup",
     "statefulset.hold",
     "statefulset.open",

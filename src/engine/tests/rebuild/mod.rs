@@ -8,6 +8,7 @@ mod end_to_end;
 mod in_doubt;
 mod other_servers;
 mod retention;
+mod roll_back_to_backup;
 mod rollback;
 mod starts;
 pub(crate) mod total_loss;

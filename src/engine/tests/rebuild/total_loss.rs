@@ -33,7 +33,9 @@ pub(crate) fn modelled_bucket() -> Box<S3> {
             secret_access_key: "secret".into(),
         },
         encryption: Encryption::Aes256,
+        age: None,
         keep: 1,
+        tiers: None,
         max_age: None,
     })
 }

@@ -2,6 +2,7 @@
 //! says otherwise.
 //!
 //! The model has no disks, so `tests/lab/membership/disks.rs` tests `enough-space` and `joiner-fits`.
+//! `rebuild::roll_back_to_backup` tests `planned-stop` and `state-kept`.
 
 use super::{five_member_cluster, lose_three_members, setup_of_five};
 use crate::{

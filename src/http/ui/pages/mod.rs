@@ -25,7 +25,9 @@ use axum::{
 };
 use serde::Deserialize;
 
-use self::clusters::{backups, cluster, doctor, health_chart, members, nodes, policy, short_names};
+use self::clusters::{
+    backup_list, backups, cluster, doctor, health_chart, members, nodes, policy, short_names,
+};
 use self::incidents::{alert_details, alerts, diagnostics, incident, losses, outages, timeline};
 pub(super) use self::runs::run_form;
 use self::runs::{approval, command_list, progress, queue, requests, run, run_preview};
@@ -52,6 +54,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
     Router::new()
         .route("/ui", get(fleet::page).route_layer(Extension(fleet::FleetCache::default())))
         .route("/ui/clusters/{name}", get(cluster::page))
+        .route("/ui/clusters/{name}/backups", get(backup_list::page))
         .route("/ui/incidents", get(records::incidents_page))
         .route("/ui/runs", get(records::runs_page))
         .route("/ui/clusters/{name}/run", get(run_form::page))

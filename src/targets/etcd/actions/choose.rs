@@ -109,7 +109,9 @@ fn output_type() -> Type {
             ])),
         ),
         ("checked", Type::Bool),
+        ("gap", Type::Int),
         ("behind", Type::Int),
+        ("backup", Type::record([("name", Type::Str), ("ms", Type::Int)])),
         ("better_backup", Type::Str),
         ("newer_backup", Type::record([("place", Type::Str), ("revision", Type::Int)])),
         ("has_v2_keys", Type::Bool),
@@ -229,8 +231,10 @@ async fn candidate_hash(
     ground: ComparisonPoint,
 ) -> Result<i64, Failure> {
     let ComparisonPoint { at, compacted } = ground;
-    if (candidate.revision, candidate.compact_revision) == (at, compacted) {
-        return Ok(candidate.hash_kv);
+    if (candidate.revision, candidate.compact_revision) == (at, compacted)
+        && let Some(hash) = candidate.hash_kv
+    {
+        return Ok(hash);
     }
     let member = cluster.member(candidate.member.as_str()).ok_or_else(|| {
         Failure::new(
@@ -239,6 +243,7 @@ async fn candidate_hash(
         )
     })?;
     if !candidate.scratch
+        && candidate.backup_of.is_none()
         && candidate.compact_revision == compacted
         && let Ok(mut api) = EtcdConnection::connect(&cluster.etcd, &member.client, false, RAFT_CALL_TIMEOUT).await
         && let Ok(status) = api.status().await

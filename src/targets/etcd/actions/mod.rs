@@ -16,7 +16,10 @@ mod write;
 
 pub(crate) use self::choose::HashSnapshot;
 pub(crate) use self::copies::backup::PRUNE_BACKUPS;
-use self::copies::{backup, bucket, check, rehearse, save, scratch, snapshot};
+pub(crate) use self::copies::keep_state::KEEP_STATE;
+use self::copies::{
+    backup, bucket, check, keep_state, list, load, rehearse, save, scratch, snapshot, trial,
+};
 use self::inspection::{assess, compare, corruption, diagnose, divergence, key_usage, space};
 use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
@@ -42,6 +45,10 @@ pub(crate) fn all() -> Vec<Action> {
         backup::prune_backups_action(),
         backup::keep_backup_action(),
         backup::take_backup_action(),
+        list::action(),
+        load::action(),
+        trial::action(),
+        keep_state::action(),
         save::action(),
         bucket::upload_backup_action(),
         bucket::download_backup_action(),

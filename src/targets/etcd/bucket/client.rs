@@ -44,6 +44,11 @@ pub(super) struct Bucket<'c> {
     requests_sse_s3: bool,
 }
 
+/// What follows the run's ID in the name of a snapshot.
+pub(super) const fn snapshot_extension(is_encrypted: bool) -> &'static str {
+    if is_encrypted { "db.zst.age" } else { "db" }
+}
+
 fn cluster_folder_key(cluster: &Cluster, settings: &S3) -> Key {
     Key::from(format!("{}/{}", settings.prefix, cluster.name))
 }
@@ -99,16 +104,16 @@ impl<'c> Bucket<'c> {
         Ok(())
     }
 
-    pub(super) fn snapshot_key(&self, run: RunId) -> Key {
-        Key::from(format!("{}/{run}.db", self.folder))
+    pub(super) fn snapshot_key(&self, run: RunId, is_encrypted: bool) -> Key {
+        Key::from(format!("{}/{run}.{}", self.folder, snapshot_extension(is_encrypted)))
     }
 
     pub(super) fn manifest_key(&self, run: RunId) -> Key {
         Key::from(format!("{}/{run}.json", self.folder))
     }
 
-    pub(super) fn snapshot_url(&self, run: RunId) -> String {
-        format!("{}/{run}.db", self.url)
+    pub(super) fn snapshot_url(&self, run: RunId, is_encrypted: bool) -> String {
+        format!("{}/{run}.{}", self.url, snapshot_extension(is_encrypted))
     }
 
     /// Starts the multipart upload of a run's snapshot.
@@ -116,7 +121,7 @@ impl<'c> Bucket<'c> {
         &self,
         run: RunId,
     ) -> Result<Box<dyn MultipartUpload>, Failure> {
-        let key = self.snapshot_key(run);
+        let key = self.snapshot_key(run, self.settings.age.is_some());
         self.await_request("write to", self.store.put_multipart(&key)).await.map_err(|mut failure| {
             // A server without SSE-S3 answers 400 or 501, and a policy that requires SSE-KMS answers 403.
             let is_refusal = matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Denied);

@@ -1,15 +1,25 @@
 //! Streams a backup from the bucket to a member's host, where it becomes a local backup.
 
-use futures::TryStreamExt as _;
+use std::io::BufReader;
+
+use futures::{
+    TryStreamExt as _,
+    future::{try_join, try_join3},
+};
 use object_store::ObjectStoreExt as _;
+use tokio::io::{AsyncWriteExt as _, duplex};
+use tokio_util::io::SyncIoBridge;
 
 use super::{
     client::Bucket,
     listing::{BackupDamage, BackupManifest, BucketBackup, unreadable_warning},
 };
 use crate::{
-    dispatch::progress::ByteProgress,
-    etcd::snapshot::transfer::{CHUNK_BYTES, HostBackups},
+    etcd::snapshot::{
+        encoding::{BUFFER_BYTES, DecodeError, PrivateKeys},
+        transfer::HostBackups,
+    },
+    host::storage::files::run_blocking,
 };
 use quorate_domain::{
     base::{id::RunId, text},
@@ -24,6 +34,8 @@ pub(crate) struct DownloadedBackup {
     pub(crate) changed: bool,
     /// Warnings to show to the operator who approves the restore.
     pub(crate) warnings: Vec<String>,
+    /// Why nothing was copied, if the private key is missing or wrong.
+    pub(crate) locked: Option<String>,
 }
 
 /// Downloads the backup of the run `wanted`, or the newest intact one if `wanted` is empty.
@@ -36,11 +48,11 @@ pub(crate) async fn download(
 ) -> Result<DownloadedBackup, Failure> {
     let bucket = Bucket::for_cluster(host.cluster).await?;
     let (entries, mut warnings) = (bucket.list(usize::MAX).await?, Vec::new());
-    for BucketBackup { run, manifest } in &entries {
+    for entry @ BucketBackup { run, manifest, .. } in &entries {
         if !["", &run.to_string(), &run.short()].contains(&wanted) {
             continue;
         }
-        let url = bucket.snapshot_url(*run);
+        let url = entry.url(&bucket);
         let damage = match manifest {
             Ok(manifest) => {
                 let reset = higher_revision_warning(&entries, manifest);
@@ -55,7 +67,16 @@ pub(crate) async fn download(
                 } else {
                     Ok(())
                 };
-                if let Err(damage) = copied {
+                if let Err(BackupDamage::Locked(why)) = copied {
+                    let locked = format!("{url} cannot be restored: {why}.");
+                    warnings.push(locked.clone());
+                    return Ok(DownloadedBackup {
+                        url,
+                        changed: false,
+                        warnings,
+                        locked: Some(locked),
+                    });
+                } else if let Err(damage) = copied {
                     damage
                 } else {
                     warnings.push(format!(
@@ -66,7 +87,7 @@ pub(crate) async fn download(
                     warnings.extend(newer_unreadable_warning(&entries, *run));
                     warnings.extend(unreadable_warning(&entries));
                     warnings.extend(unknown_members_warning(host.cluster, manifest));
-                    return Ok(DownloadedBackup { url, changed, warnings });
+                    return Ok(DownloadedBackup { url, changed, warnings, locked: None });
                 }
             }
             Err(damage) => damage.clone(),
@@ -87,24 +108,39 @@ async fn copy_snapshot_to_host(
     host: HostBackups<'_>,
     manifest: &BackupManifest,
 ) -> Result<Result<(), BackupDamage>, Failure> {
-    let key = bucket.snapshot_key(manifest.note.run);
+    let keys =
+        if manifest.is_encrypted() { Some(PrivateKeys::read(host.cluster).await) } else { None };
+    let keys = match keys.transpose() {
+        Ok(keys) => keys,
+        Err(error) => return Ok(Err(BackupDamage::Locked(error.to_string()))),
+    };
+    let key = bucket.snapshot_key(manifest.note.run, manifest.is_encrypted());
     let mut body = match bucket.await_object_read(&key, bucket.store.get(&key)).await {
         Ok(response) => response.into_stream(),
         Err(failure) => return Ok(Err(BackupDamage::Unreadable(failure))),
     };
-    let (mut buffer, mut offset) = (Vec::new(), 0);
-    while offset <= manifest.bytes()
-        && let Some(bytes) = bucket.await_object_read(&key, body.try_next()).await?
-    {
-        buffer.extend_from_slice(&bytes);
-        while buffer.len() >= CHUNK_BYTES {
-            let rest = buffer.split_off(CHUNK_BYTES);
-            host.write(offset, std::mem::replace(&mut buffer, rest)).await?;
-            offset += CHUNK_BYTES as u64;
-            ByteProgress::current().set(offset);
+    let (mut from_bucket, object) = duplex(BUFFER_BYTES);
+    let read = async move {
+        // A write fails once the next stage has ended, and that stage reports the cause.
+        while let Some(bytes) = bucket.await_object_read(&key, body.try_next()).await?
+            && from_bucket.write_all(&bytes).await.is_ok()
+        {}
+        Ok(())
+    };
+    let bytes_max = manifest.note.bytes();
+    if let Some(keys) = keys {
+        let (to_host, snapshot) = duplex(BUFFER_BYTES);
+        let (from, to) = (BufReader::new(SyncIoBridge::new(object)), SyncIoBridge::new(to_host));
+        let decrypt = run_blocking(move |_| Ok(keys.decrypt(from, to)));
+        // Any other error leaves a download that fails its checksum.
+        if let (.., Err(DecodeError::Locked(why))) =
+            try_join3(read, host.receive(snapshot, bytes_max), decrypt).await?
+        {
+            return Ok(Err(BackupDamage::Locked(why)));
         }
+    } else {
+        try_join(read, host.receive(object, bytes_max)).await?;
     }
-    host.write(offset, buffer).await?;
     let is_intact = host.commit_download(manifest.note.clone()).await?;
     Ok(is_intact.then_some(()).ok_or(BackupDamage::Checksum))
 }

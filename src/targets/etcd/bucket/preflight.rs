@@ -63,21 +63,21 @@ async fn check_bucket_access(cluster: &Cluster) -> Result<String, Failure> {
 async fn describe_newest(
     bucket: &Bucket<'_>,
     cluster: &Cluster,
-    BucketBackup { run, manifest }: &BucketBackup,
+    newest: &BucketBackup,
 ) -> Result<String, Failure> {
-    let damage = match manifest {
+    let damage = match &newest.manifest {
         // Read a byte of the snapshot too, because a lifecycle rule can archive it and leave its small manifest
         // readable.
         Ok(manifest) => {
-            let key = bucket.snapshot_key(*run);
+            let key = bucket.snapshot_key(newest.run, manifest.is_encrypted());
             match bucket.await_object_read(&key, bucket.store.get_range(&key, 0..1)).await {
                 Ok(_) => {
                     return Ok(format!(
                         "{} is writable; the newest backup is {} of {} ({})",
                         bucket.url,
-                        run.short(),
+                        newest.run.short(),
                         text::time(manifest.note.at),
-                        text::bytes(manifest.bytes())
+                        text::bytes(manifest.note.bytes())
                     ));
                 }
                 Err(failure) => BackupDamage::Unreadable(failure),
@@ -87,7 +87,7 @@ async fn describe_newest(
     };
     let message = format!(
         "{} cannot be restored: {damage}. For a new backup, run `quorate run etcd-backup --cluster {} --reason '…'`",
-        bucket.snapshot_url(*run),
+        newest.url(bucket),
         cluster.name
     );
     Err(Failure::new(ErrorKind::Invalid, message))
@@ -106,6 +106,7 @@ async fn retention_warning(
         run: newest.run,
         now: newest.at,
         keep: bucket.settings.keep,
+        tiers: bucket.settings.tiers,
         max_age: bucket.settings.max_age,
         interval: cluster
             .schedule
@@ -118,5 +119,6 @@ async fn retention_warning(
     if retention::expired_backups(entries, &retention).is_empty() {
         return None;
     }
-    retention::delete(bucket, &[PERMISSION_TEST_RUN]).await.1
+    let deleted = retention::delete_objects(bucket, vec![bucket.manifest_key(PERMISSION_TEST_RUN)]);
+    deleted.await.err().as_ref().map(retention::undeleted_warning)
 }

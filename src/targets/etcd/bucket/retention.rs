@@ -1,14 +1,11 @@
 //! Deletes a bucket's expired backups after an upload.
 
-use object_store::ObjectStoreExt as _;
+use object_store::{ObjectStoreExt as _, path::Path as Key};
 
-use super::{
-    client::Bucket,
-    listing::{BackupDamage, BackupManifest, BucketBackup},
-};
+use super::{client::Bucket, listing::BucketBackup};
 use quorate_domain::{
     base::id::RunId,
-    etcd::retention::{BackupState, Retention, StoredBackup},
+    etcd::retention::Retention,
     rules::action::{ErrorKind, Failure},
 };
 
@@ -17,28 +14,34 @@ use quorate_domain::{
 const DELETE_FAILURES_MAX: usize = 5;
 
 /// Deletes backups, oldest first. Returns those that are gone, and a warning if any remain.
-pub(super) async fn delete(bucket: &Bucket<'_>, expired: &[RunId]) -> (Vec<RunId>, Option<String>) {
+pub(super) async fn delete(
+    bucket: &Bucket<'_>,
+    expired: &[&BucketBackup],
+) -> (Vec<RunId>, Option<String>) {
     let (mut removed, mut failures) = (Vec::new(), Vec::new());
-    for run in expired.iter().rev() {
-        match delete_one(bucket, *run).await {
-            Ok(()) => removed.push(*run),
+    for backup in expired.iter().rev() {
+        let keys =
+            backup.snapshot_keys(bucket).into_iter().chain([bucket.manifest_key(backup.run)]);
+        match delete_objects(bucket, keys.collect()).await {
+            Ok(()) => removed.push(backup.run),
             Err(failure) => failures.push(failure),
         }
         if failures.len() == DELETE_FAILURES_MAX {
             break;
         }
     }
-    let warning = failures.first().map(|failure| {
-        format!(
-            "Expired backups remain: {failure}. If the bucket forbids deletes on purpose, set `keep: all` under \
-             `etcd.backups.s3`."
-        )
-    });
-    (removed, warning)
+    (removed, failures.first().map(undeleted_warning))
 }
 
-async fn delete_one(bucket: &Bucket<'_>, run: RunId) -> Result<(), Failure> {
-    for key in [bucket.snapshot_key(run), bucket.manifest_key(run)] {
+pub(super) fn undeleted_warning(failure: &Failure) -> String {
+    format!(
+        "Expired backups remain: {failure}. If the bucket forbids deletes on purpose, set `keep: all` under \
+         `etcd.backups.s3`."
+    )
+}
+
+pub(super) async fn delete_objects(bucket: &Bucket<'_>, keys: Vec<Key>) -> Result<(), Failure> {
+    for key in keys {
         match bucket.await_request("delete from", bucket.store.delete(&key)).await {
             Err(failure) if failure.kind != ErrorKind::NotFound => return Err(failure),
             Ok(()) | Err(_) => {}
@@ -48,16 +51,10 @@ async fn delete_one(bucket: &Bucket<'_>, run: RunId) -> Result<(), Failure> {
 }
 
 /// The backups that have expired. `entries` are sorted newest first.
-pub(super) fn expired_backups(entries: &[BucketBackup], retention: &Retention) -> Vec<RunId> {
-    let stored = entries.iter().map(|BucketBackup { run, manifest }| {
-        let state = match manifest {
-            Ok(manifest) => manifest.note.state(),
-            Err(BackupDamage::Unreadable(failure)) => {
-                BackupState::Unreadable { is_transient: failure.kind == ErrorKind::Unavailable }
-            }
-            Err(_) => BackupState::Damaged,
-        };
-        StoredBackup { run: *run, bytes: manifest.as_ref().map_or(0, BackupManifest::bytes), state }
-    });
-    retention.expired(&stored.collect::<Vec<_>>())
+pub(super) fn expired_backups<'e>(
+    entries: &'e [BucketBackup],
+    retention: &Retention,
+) -> Vec<&'e BucketBackup> {
+    let expired = retention.expired(&entries.iter().map(BucketBackup::stored).collect::<Vec<_>>());
+    entries.iter().filter(|entry| expired.contains(&entry.run)).collect()
 }

@@ -10,6 +10,7 @@ pub(super) mod handshake;
 pub(super) mod hedge;
 mod leadership;
 pub(super) mod member_names;
+pub(super) mod scan;
 
 use std::{future::Future, time::Duration};
 

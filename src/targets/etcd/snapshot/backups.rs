@@ -54,6 +54,14 @@ pub(crate) struct BackupMetadata {
 }
 
 impl BackupMetadata {
+    /// The field of [`Self::snapshot`] that says how the backup was verified.
+    pub(crate) const VERIFIED_FIELD: &str = "verified";
+
+    /// The size of the snapshot.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.snapshot["bytes"].as_u64().unwrap_or(0)
+    }
+
     /// The state of a backup whose snapshot exists.
     pub(crate) fn state(&self) -> BackupState {
         let revision = self.snapshot["revision"].as_i64().unwrap_or(0);
@@ -80,6 +88,7 @@ pub(crate) fn retention_for(on: ActionContext<'_>) -> Retention {
         run: on.call.run,
         now: arg("now").and_then(time).unwrap_or(on.call.started_at),
         keep: on.cluster.etcd.backups.keep,
+        tiers: arg("tiers").and_then(|tiers| serde_json::from_value(tiers.to_json()).ok()),
         max_age: on.cluster.etcd.backups.max_age,
         interval,
         rebuilds: list("rebuilds").filter_map(|id| RunId::parse(id.as_str()?)).collect(),
@@ -209,11 +218,16 @@ pub(super) fn matches_checksum(
     note: &BackupMetadata,
     stop: &AtomicBool,
 ) -> Result<bool, Failure> {
+    has_sha256(path, note.snapshot["sha256"].as_str().unwrap_or_default(), stop)
+}
+
+/// Whether a file can be read and has this SHA-256.
+pub(super) fn has_sha256(path: &Path, sha256: &str, stop: &AtomicBool) -> Result<bool, Failure> {
     let Ok(mut file) = File::open(path) else { return Ok(false) };
     let (mut sum, mut chunk) = (Context::new(&SHA256), vec![0; 1 << 20]);
     while !stop.load(Ordering::Relaxed) {
         match file.read(&mut chunk) {
-            Ok(0) => return Ok(note.snapshot["sha256"] == hex::encode(sum.finish())),
+            Ok(0) => return Ok(sha256 == hex::encode(sum.finish())),
             Ok(count) => sum.update(&chunk[..count]),
             Err(_) => return Ok(false), // Perhaps a bad sector. An older backup may be intact.
         }

@@ -51,13 +51,17 @@ pub struct SurvivorCandidate {
     pub(crate) in_company: bool,
     /// The number of uncommitted WAL entries that `--force-new-cluster` discarded from the scratch copy.
     pub(crate) discarded: i64,
-    /// Hash of all keys at `revision`.
-    pub(crate) hash_kv: i64,
+    /// Hash of all keys at `revision`, if a running etcd gave the snapshot to quorate.
+    pub(crate) hash_kv: Option<i64>,
     pub(crate) compact_revision: i64,
     /// If the data is a backup, when it was taken.
     pub(crate) backup_of: Option<String>,
     /// That time, unless an older agent read the backup.
     pub(crate) backup_at: Option<Time>,
+    /// The run that took the backup, or the path of its file.
+    pub(crate) backup_name: Option<String>,
+    /// For a file, the members that it lists. It has no cluster ID.
+    pub(crate) file_members: Option<Vec<EtcdId>>,
     /// Whether the member holds v2 keys, which its snapshot lacks.
     pub(crate) has_v2_keys: bool,
     /// Whether this is a backup that an operator selected. Such a backup may predate a rebuild.
@@ -72,6 +76,8 @@ pub struct PreOutageState {
     /// Names of the last linearizable voter set.
     pub(crate) voters: Option<Vec<MemberName>>,
     cluster_id: Option<EtcdId>,
+    /// The IDs of its members.
+    ids: Vec<EtcdId>,
     /// The highest revision seen in the cluster.
     highest: i64,
     /// Each member's peer URLs as etcd listed them, separated by commas.
@@ -102,6 +108,7 @@ impl PreOutageState {
             replaced: listed("replaced").unwrap_or_default(),
             unshown: listed("unshown").unwrap_or_default(),
             cluster_id: observed.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse),
+            ids: id_list(observed.get("ids")).unwrap_or_default(),
             highest: observed.get("highest").and_then(Value::as_int).unwrap_or(0),
             peers: member_strings(observed.get("peers")).collect(),
         }
@@ -115,8 +122,15 @@ impl PreOutageState {
 
     /// Whether a candidate is a backup of another history than the known one, whatever its cluster ID.
     fn is_foreign_backup(&self, candidate: &SurvivorCandidate) -> bool {
+        if candidate.file_members.is_some() {
+            return candidate.revision > self.highest; // The time of a file proves nothing.
+        }
         candidate.backup_at.is_some_and(|taken| !self.is_of_known_history(taken))
     }
+}
+
+fn id_list(list: Option<&Value>) -> Option<Vec<EtcdId>> {
+    Some(list?.as_list()?.iter().filter_map(|id| EtcdId::parse(id.as_str()?)).collect())
 }
 
 /// Parses the candidates in the `among` argument, and returns them in inventory order. The argument may hold several
@@ -136,7 +150,7 @@ pub fn parse_candidates(
         };
         // Recognise outputs by their fields, because playbooks choose the step names.
         let with = |field| outputs.as_map()?.values().find(|output| output.get(field).is_some());
-        let Some(snapshot) = with("hash_kv") else { continue };
+        let Some(snapshot) = with("compact_revision") else { continue };
         let mut candidate = parse_candidate(member, snapshot, with("endpoint"))?;
         let all = outputs.as_map().into_iter().flat_map(|all| all.values());
         let mut logs =
@@ -158,7 +172,11 @@ fn parse_candidate(
         |field: &str| snapshot.get(field).and_then(Value::as_int).ok_or_else(|| missing(field));
     let text =
         |field: &str| snapshot.get(field).and_then(Value::as_str).ok_or_else(|| missing(field));
-    let id = |field: &str| EtcdId::parse(text(field)?).ok_or_else(|| missing(field));
+    let file_members = id_list(snapshot.get("member_ids"));
+    let id = |field: &str| match file_members {
+        Some(_) => Ok(EtcdId::default()),
+        None => EtcdId::parse(text(field)?).ok_or_else(|| missing(field)),
+    };
     let of_scratch =
         |field: &str| scratch.and_then(|output| output.get(field)).and_then(Value::as_int);
     Ok(SurvivorCandidate {
@@ -167,7 +185,7 @@ fn parse_candidate(
         cluster_id: id("cluster_id")?,
         revision: int("revision")?,
         index: of_scratch("commit_index").map_or_else(|| int("index"), Ok)?,
-        term: int("term")?,
+        term: int("term").unwrap_or(0),
         committed: None,
         version: text("version")?.into(),
         snapshot: text("path")?.into(),
@@ -175,13 +193,15 @@ fn parse_candidate(
         in_company: scratch.and_then(|of| of.get("alone")).and_then(Value::as_bool) == Some(false),
         bytes: int("bytes").unwrap_or(0),
         discarded: of_scratch("discarded").unwrap_or(0),
-        hash_kv: int("hash_kv")?,
+        hash_kv: int("hash_kv").ok(),
         compact_revision: int("compact_revision")?,
         backup_of: snapshot.get("backup_of").and_then(Value::as_str).map(Into::into),
         backup_at: int("backup_ms").ok().map(Time),
+        backup_name: text("backup_name").ok().map(Into::into),
         has_v2_keys: snapshot.get("has_v2_keys").and_then(Value::as_bool) == Some(true),
         named: snapshot.get("named").and_then(Value::as_bool) == Some(true),
         why_not: snapshot.get("why_not").and_then(Value::as_str).map(Into::into),
+        file_members,
     })
 }
 
@@ -191,6 +211,10 @@ pub fn exclude_ineligible(
     seen: &PreOutageState,
 ) -> Result<(), Failure> {
     for candidate in candidates.iter_mut().filter(|candidate| candidate.why_not.is_none()) {
+        // A file is of this cluster if it lists one of its members.
+        if candidate.file_members.iter().flatten().any(|id| seen.ids.contains(id)) {
+            candidate.cluster_id = seen.cluster_id.unwrap_or_default();
+        }
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&candidate.member)) {
             candidate.why_not =
                 Some("the member was not a voter when the cluster last had a leader".into());
@@ -435,8 +459,9 @@ impl SurvivorComparison<'_> {
             .map(|(member, why)| format!("{member} was skipped: {}", text::sentence(why)))
             .collect();
         if let Some(at) = &best.backup_of {
+            let source = if best.file_members.is_some() { "the file" } else { "its backup of" };
             notes.push(format!(
-                "{} is restored from its backup of {at}, at revision {}. All later writes will be lost.",
+                "{} is restored from {source} {at}, at revision {}. All later writes will be lost.",
                 best.member, best.revision
             ));
         } else if !self.checked {
@@ -495,16 +520,13 @@ pub fn choose_survivor_output(
         ("replaced", Value::Bool(true))
     });
     // For data from an earlier cluster, `behind` is how far its revision must be raised to reach the current cluster's.
-    let origin = seen.cluster_id.filter(|id| *id != best.cluster_id);
-    let origin = origin.map(|id| format!("cluster {}, not {id}", best.cluster_id));
-    let origin = origin
-        .or_else(|| seen.is_foreign_backup(best).then(|| "another history of the cluster".into()));
-    let behind = origin.map(|origin| {
+    let gap = Value::Int(seen.highest.saturating_sub(best.revision).max(0));
+    let behind = foreign_origin(best, seen).map(|origin| {
         notes.push(format!(
             "The chosen data belongs to {origin}. Everything written to the current cluster beyond that data will be \
              lost, and the loss cannot be counted."
         ));
-        ("behind", Value::Int(seen.highest.saturating_sub(best.revision).max(0)))
+        ("behind", gap.clone())
     });
     // If the current cluster ID is unknown, a backup may also be from an earlier cluster. Set `behind` to flag that.
     let is_unrecorded = seen.cluster_id.is_none() && best.backup_of.is_some();
@@ -524,6 +546,7 @@ pub fn choose_survivor_output(
         ("peers", Value::map(peers)),
         ("candidates", Value::list(read.chain(unread).collect())),
         ("checked", Value::Bool(found.checked)),
+        ("gap", gap),
         ("notes", string_list(notes)),
     ];
     let mut fields = Vec::from(fields);
@@ -534,10 +557,25 @@ pub fn choose_survivor_output(
             ("newer_backup", Value::map(newer)),
         ]);
     }
+    fields.extend(best.backup_name.as_deref().zip(best.backup_at).map(|(name, at)| {
+        ("backup", Value::map([("name", Value::str(name)), ("ms", Value::Int(at.0))]))
+    }));
     if found.candidates.iter().any(|candidate| candidate.has_v2_keys) {
         fields.push(("has_v2_keys", Value::Bool(true)));
     }
     Ok(Value::map(fields.into_iter().chain(behind).chain(replaced)))
+}
+
+/// Names the cluster or history that the data belongs to, unless that is the current one.
+fn foreign_origin(data: &SurvivorCandidate, seen: &PreOutageState) -> Option<String> {
+    let id = seen.cluster_id?;
+    if id == data.cluster_id {
+        return seen.is_foreign_backup(data).then(|| "another history of the cluster".into());
+    }
+    Some(match data.file_members {
+        Some(_) => "another cluster, because it lists none of this one's members".to_owned(),
+        None => format!("cluster {}, not {id}", data.cluster_id),
+    })
 }
 
 fn candidate_to_value(candidate: &SurvivorCandidate, seen: &PreOutageState) -> Value {
@@ -566,6 +604,9 @@ fn no_survivor_failure(found: &SurvivorComparison<'_>) -> Failure {
     let why: Vec<String> =
         found.skipped_members().map(|(member, why)| format!("{member}: {why}")).collect();
     let why = if why.is_empty() { "no member's data could be read".into() } else { why.join("; ") };
+    if found.candidates.iter().any(|candidate| candidate.backup_name.is_some()) {
+        return refused(&format!("no backup can be used ({why})"));
+    }
     refused(&format!(
         "no survivor ({why}). Fix the cause, and restore a backup only if no member has data"
     ))

@@ -110,7 +110,9 @@ async fn tool_with_cached_version(
     Ok(Tool { path: path.to_owned(), version })
 }
 
-async fn query_etcd_version(cluster: &Cluster) -> Result<(Tool, (u32, u32, u32)), Failure> {
+pub(crate) async fn query_etcd_version(
+    cluster: &Cluster,
+) -> Result<(Tool, (u32, u32, u32)), Failure> {
     let path = &cluster.etcd.tools.etcd;
     let argv = [path.to_string_lossy().into_owned(), "--version".to_owned()];
     let ran =
@@ -183,7 +185,7 @@ fn version_can_bump_revision(cluster: &Cluster, version: &str) -> Result<bool, F
 }
 
 /// Parses a version such as `3.5.16` or `3.6.0-rc.1`.
-fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
+pub(crate) fn parse_version(text: &str) -> Option<(u32, u32, u32)> {
     let mut numbers = text.trim_start_matches('v').splitn(3, '.');
     let major = numbers.next()?.parse().ok()?;
     let minor = numbers.next()?.parse().ok()?;

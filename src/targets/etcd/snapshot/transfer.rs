@@ -13,8 +13,10 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use tokio::io::{AsyncReadExt, DuplexStream};
 
 use super::backups::{BackupMetadata, MemberBackupStore, are_kept_on_server, matches_checksum};
+use crate::dispatch::progress::ByteProgress;
 use crate::host::{
     process::command::DATA_DIR_TIMEOUT,
     questions::find_member,
@@ -31,7 +33,7 @@ use quorate_domain::{
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 const CHUNK_TIMEOUT: Duration = Duration::from_mins(1);
 /// The file that receives a download. Each download replaces the remains of the last one.
-const PARTIAL_DOWNLOAD_FILE: &str = "download.partial";
+pub(super) const PARTIAL_DOWNLOAD_FILE: &str = "download.partial";
 
 /// The server's access to one member's backups.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +44,11 @@ pub(crate) struct HostBackups<'c> {
 
 impl HostBackups<'_> {
     /// Performs a request where the backups are.
-    async fn send<Q: HostRequest>(self, request: Q, limit: Duration) -> Result<Q::Answer, Failure> {
+    pub(super) async fn send<Q: HostRequest>(
+        self,
+        request: Q,
+        limit: Duration,
+    ) -> Result<Q::Answer, Failure> {
         if are_kept_on_server(self.cluster) {
             return request.execute_locally(self.cluster, limit).await;
         }
@@ -64,10 +70,23 @@ impl HostBackups<'_> {
         Ok(self.send(request, CHUNK_TIMEOUT).await?.0)
     }
 
-    /// Writes one chunk of a download. Offset 0 starts a new download.
-    pub(crate) async fn write(self, offset: u64, bytes: Vec<u8>) -> Result<(), Failure> {
-        let request = WriteBackup { member: self.member.name.clone(), offset, chunk: Chunk(bytes) };
-        self.send(request, CHUNK_TIMEOUT).await
+    /// Replaces the last download with what comes through a pipe. It stops within a chunk after `bytes_max`.
+    pub(crate) async fn receive(
+        self,
+        mut from: DuplexStream,
+        bytes_max: u64,
+    ) -> Result<(), Failure> {
+        let mut offset = 0;
+        loop {
+            let chunk = Chunk(read_up_to(&mut from, CHUNK_BYTES).await);
+            let (member, bytes) = (self.member.name.clone(), chunk.0.len());
+            self.send(WriteBackup { member, offset, chunk }, CHUNK_TIMEOUT).await?;
+            offset += bytes as u64;
+            ByteProgress::current().set(offset);
+            if bytes < CHUNK_BYTES || offset > bytes_max {
+                return Ok(());
+            }
+        }
     }
 
     /// Keeps the download as a backup if it matches its checksum, and deletes it otherwise. Returns whether it matched.
@@ -75,6 +94,14 @@ impl HostBackups<'_> {
         let request = CommitBackup { member: self.member.name.clone(), note };
         self.send(request, DATA_DIR_TIMEOUT).await
     }
+}
+
+/// The next `bytes` from a pipe, or fewer at its end.
+pub(crate) async fn read_up_to(pipe: &mut DuplexStream, bytes: usize) -> Vec<u8> {
+    let mut read = Vec::with_capacity(bytes);
+    let mut next = AsyncReadExt::take(pipe, bytes as u64);
+    next.read_to_end(&mut read).await.expect("a pipe in memory has no read errors");
+    read
 }
 
 /// Bytes that travel as base64. There is no `Debug`, because they contain the cluster's secrets.

@@ -14,6 +14,8 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::{files, paths::MemberRunPaths, wal_tail};
 use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
@@ -65,9 +67,7 @@ pub(crate) fn may_hold_keys(places: &MemberRunPaths) -> Result<bool, Failure> {
 /// The members listed in the database, if readable, except those that `--force-new-cluster` removed according to the
 /// WAL. An etcd 3.5 database still lists the removed members if it was ahead of its WAL when the flag was used.
 pub(crate) fn member_ids(places: &MemberRunPaths) -> Option<Vec<EtcdId>> {
-    let page = open(places)?.bucket_root_page(b"members").filter(|page| is_leaf(page))?;
-    let id = |at| EtcdId::parse(str::from_utf8(element_key(&page, at)?).ok()?);
-    let mut listed: Vec<EtcdId> = (0..element_count(&page)?).map(id).collect::<Option<_>>()?;
+    let mut listed = open(places)?.member_ids()?;
     let out =
         wal_tail::force_removed_members(&places.wal(), &AtomicBool::new(false)).unwrap_or_default();
     listed.retain(|id| !out.contains(id));
@@ -122,6 +122,48 @@ pub(crate) fn read_snapshot(path: &Path, stop: &AtomicBool) -> Option<SnapshotCo
     Some(contents)
 }
 
+/// What a database says about itself, from a few of its pages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DatabaseSummary {
+    /// The size of the pages in use. The file of a member can be longer.
+    pub(crate) bytes: u64,
+    /// The revision at which etcd would start on it.
+    pub(crate) revision: i64,
+    /// The revision up to which it is compacted, or -1.
+    pub(crate) compact_revision: i64,
+    /// The index of the last WAL entry that was applied to it.
+    pub(crate) index: u64,
+    /// The cluster's version, such as `3.5.0`. Empty if the cluster had not agreed on one.
+    pub(crate) version: String,
+    pub(crate) member_ids: Vec<EtcdId>,
+}
+
+/// Summarises a database that no process writes to. `None` if it is unreadable.
+pub(crate) fn summarize(path: &Path) -> Option<DatabaseSummary> {
+    let store = BoltDatabase::from_file(File::open(path).ok()?)?;
+    let compacted = [&b"finishedCompactRev"[..], b"scheduledCompactRev"].map(|key| {
+        store
+            .value(b"meta", key)
+            .and_then(|it| it.first_chunk().copied())
+            .map_or(-1, i64::from_be_bytes)
+    });
+    let compact_revision = compacted[0].max(compacted[1]);
+    let version = store.value(b"cluster", b"clusterVersion").unwrap_or_default();
+    Some(DatabaseSummary {
+        bytes: store.bytes,
+        revision: store.last_revision().unwrap_or(1).max(compact_revision),
+        compact_revision,
+        index: store.applied_index()?,
+        version: String::from_utf8(version).ok()?,
+        member_ids: store.member_ids()?,
+    })
+}
+
+/// The size that a database declares in its first page. `None` if these bytes do not begin a database.
+pub(crate) fn declared_bytes(head: &[u8]) -> Option<u64> {
+    BoltMetaPage::parse(head).map(|meta| meta.bytes)
+}
+
 /// Receives an entry's key. Returns `None` to end the traversal as failed.
 type EntryVisitor<'a> = dyn FnMut(&[u8]) -> Option<()> + 'a;
 
@@ -129,6 +171,8 @@ struct BoltDatabase {
     file: File,
     page: u64,
     root: u64,
+    /// The size of the pages in use.
+    bytes: u64,
 }
 
 impl BoltDatabase {
@@ -143,7 +187,7 @@ impl BoltDatabase {
             heads.push(found);
         }
         let newest = heads.into_iter().max_by_key(|head| head.commit)?;
-        Some(Self { file, page: newest.page, root: newest.root })
+        Some(Self { file, page: newest.page, root: newest.root, bytes: newest.bytes })
     }
 
     /// The revision of the last write.
@@ -154,9 +198,22 @@ impl BoltDatabase {
 
     /// The index of the last WAL entry that was applied to the database.
     fn applied_index(&self) -> Option<u64> {
-        let (page, at) =
-            self.find_key_or_last(self.bucket_root_page(b"meta")?, Some(b"consistent_index"))?;
-        Some(u64::from_be_bytes(*element_value(&page, at)?.first_chunk()?))
+        Some(u64::from_be_bytes(*self.value(b"meta", b"consistent_index")?.first_chunk()?))
+    }
+
+    fn member_ids(&self) -> Option<Vec<EtcdId>> {
+        let mut ids = Vec::new();
+        let members = self.bucket_root_page(b"members")?;
+        self.visit_entries(&members, 0, &AtomicBool::new(false), &mut |key| {
+            ids.push(EtcdId::parse(str::from_utf8(key).ok()?)?);
+            Some(())
+        })?;
+        Some(ids)
+    }
+
+    fn value(&self, bucket: &[u8], key: &[u8]) -> Option<Vec<u8>> {
+        let (page, at) = self.find_key_or_last(self.bucket_root_page(bucket)?, Some(key))?;
+        element_value(&page, at).map(<[u8]>::to_vec)
     }
 
     /// Whether all buckets are empty, or there are none.
@@ -240,6 +297,7 @@ impl BoltDatabase {
 struct BoltMetaPage {
     page: u64,
     root: u64,
+    bytes: u64,
     commit: u64,
 }
 
@@ -255,6 +313,7 @@ impl BoltMetaPage {
         is_whole.then_some(Self {
             page,
             root: read_u64_le(head, 16)?,
+            bytes: read_u64_le(head, 40)?.saturating_mul(page),
             commit: read_u64_le(head, 48)?,
         })
     }
@@ -323,6 +382,16 @@ mod tests {
     #[test]
     fn snapshot_contents_match_etcdutl() {
         assert_eq!(read_edited(|_| {}), Some(SnapshotContents { revision: 9, entries: 16 }));
+    }
+
+    #[test]
+    fn summary_matches_the_snapshot() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), SNAPSHOT).unwrap();
+        let found = summarize(file.path()).unwrap();
+        assert_eq!((found.revision, found.compact_revision, &*found.version), (9, -1, "3.5.0"));
+        assert_eq!((found.member_ids.len(), found.bytes + 32), (3, SNAPSHOT.len() as u64));
+        assert_eq!(declared_bytes(b"not a database"), None);
     }
 
     #[test]

@@ -144,6 +144,11 @@ impl MemberRunPaths {
         self.backups.join("snapshot.db")
     }
 
+    /// The marker file that shows that a restored copy of that snapshot had the member's data.
+    pub(crate) fn verified_snapshot_marker(&self) -> PathBuf {
+        self.backups.join("snapshot.verified")
+    }
+
     /// The data directory of a copy (`scratch`, `backup`).
     pub(crate) fn copied_data(&self, place: &str) -> PathBuf {
         self.backups.join(place).join("data")

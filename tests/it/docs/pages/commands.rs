@@ -28,6 +28,8 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("quorate doctor", "tests/lab/operations/package.rs", "quorate doctor"),
     ("quorate init ", "tests/lab/init/mod.rs", r#"&["init"]"#),
     ("quorate run etcd-backup ", "tests/lab/rebuild/bucket.rs", r#"&["etcd-backup"]"#),
+    ("quorate run etcd-roll-back ", "tests/lab/rebuild/roll_back.rs", r#""etcd-roll-back""#),
+    ("quorate backups ", "tests/lab/rebuild/roll_back.rs", r#""backups""#),
     (
         "quorate run etcd-save-survivor ",
         "tests/lab/rebuild/server_backups.rs",

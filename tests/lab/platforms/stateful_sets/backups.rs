@@ -1,4 +1,4 @@
-//! Backs up a `StatefulSet` to a bucket, and restores it after every volume is lost.
+//! Backs up a `StatefulSet` to a bucket, restores it after every volume is lost, and rolls it back.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,10 @@ use crate::{
         STATEFULSET_PATH, eventually,
     },
     kubernetes::rbac::approve,
-    rebuild::bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until, start_without_store},
+    rebuild::{
+        bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until, start_without_store},
+        roll_back::assert_rolls_back_and_forth,
+    },
     steps::{
         CLUSTER, assert_new_cluster, assert_rebuilt, await_run, member_and_cluster_ids,
         step_state_at,
@@ -140,5 +143,23 @@ fn failed_restore_rolls_back_and_retries() {
         await_run(&quorate, &["succeeded"]);
         assert_rebuilt(&pods.etcd, &quorate, 100);
         assert_statefulset_restored(&pods, &before);
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn roll_back_can_be_rolled_back() {
+    let test = "platforms::stateful_sets::backups::roll_back_can_be_rolled_back";
+    HostNamespaces::run_test(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = LabEtcdPods::start(&machines, "OrderedReady");
+        let quorate = seed_and_start_quorate(&pods, |setup| setup);
+        let backup = run_until(&quorate, &["etcd-backup"], "succeeded");
+        let before = pods.kubernetes.get(STATEFULSET_PATH);
+        assert_rolls_back_and_forth(&pods.etcd, &quorate, 100);
+        assert_statefulset_restored(&pods, &before);
+        let listed = quorate.get(&format!("clusters/{CLUSTER}/backups")).json();
+        assert_eq!(listed["backups"][2]["run"], backup["id"], "{listed:#}");
+        assert_eq!(listed["backups"][0]["pinned"], "replaced_state", "{listed:#}");
     });
 }

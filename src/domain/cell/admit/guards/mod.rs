@@ -58,7 +58,9 @@ use crate::{
     rules::{
         bindings::Bindings,
         expr::Value,
-        playbook::model::{DestructionLevel, Playbook, Step, needs_no_survivor, only_backs_up},
+        playbook::model::{
+            DestructionLevel, Playbook, Step, is_roll_back, needs_no_survivor, only_backs_up,
+        },
         response::{Guards, Response, Rung},
     },
     run::plan::Plan,
@@ -227,6 +229,7 @@ fn next_sample_time(cell: &Cell, now: Time) -> Time {
 }
 
 /// The properties of a playbook and its run that select and configure the guards.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(in crate::cell) struct GuardInputs {
     /// What the playbook may destroy.
     pub destroys: DestructionLevel,
@@ -236,6 +239,8 @@ pub(in crate::cell) struct GuardInputs {
     pub harm: Harm,
     /// Whether it restores a backup.
     pub needs_no_survivor: bool,
+    /// Whether it does so over a running cluster.
+    pub is_roll_back: bool,
     /// True if an approver decides on the loss budget, unacknowledged losses and the daily limit, so that these guards
     /// are omitted. False if they are enforced.
     pub approver_decides: bool,
@@ -274,6 +279,7 @@ impl GuardInputs {
             destroyed,
             harm: Harm::Some,
             needs_no_survivor: destroys == DestructionLevel::Data && needs_no_survivor(steps),
+            is_roll_back: destroys == DestructionLevel::Data && is_roll_back(steps),
             approver_decides: true,
             loss: LossEstimateSource::FromProbe,
             despite_pause: None,
@@ -328,6 +334,7 @@ fn restores_total_loss(
     probe: Option<&Observation>,
 ) -> bool {
     guard_inputs.needs_no_survivor
+        && !guard_inputs.is_roll_back
         && cell.probes.last_known.is_none()
         && probe.is_some_and(|probe| probe.judgement.is_lost() == Some(true))
 }
@@ -374,7 +381,8 @@ fn tools_capability_guard(cell: &Cell, guard_inputs: &GuardInputs) -> Guard {
 ///
 /// Missing data suffices only if the host is reachable, so that the member can be fenced. Otherwise it takes an
 /// attestation. If the playbook names members to destroy, exactly those are checked, even if they are alive or not
-/// voters. The `damaged` members count as lost if their hosts are reachable.
+/// voters. The `damaged` members count as lost if their hosts are reachable. A roll-back fences every member that it
+/// can reach, so only the others must be lost.
 fn permanence_guard(
     probe: Option<&Observation>,
     guard_inputs: &GuardInputs,
@@ -398,6 +406,9 @@ fn permanence_guard(
     let must_be_lost = |name: &MemberName, member: &MemberState| match guard_inputs.destroys {
         DestructionLevel::Member if !guard_inputs.destroyed.is_empty() => {
             guard_inputs.destroyed.contains(name)
+        }
+        DestructionLevel::Data if guard_inputs.is_roll_back => {
+            member.voter && member.alive != Some(true) && !is_reachable(member)
         }
         DestructionLevel::Nothing | DestructionLevel::Member | DestructionLevel::Data => {
             // A voter that never started has no data to return with, so it need not be permanently lost.
@@ -577,8 +588,11 @@ pub(in crate::cell) fn facts_without_incident<'a>(
         grace: GraceFacts {
             complete: true,
             // A non-destructive playbook cannot harm a healthy cluster, so the probe need not confirm the fault. It
-            // only has to have a result.
-            holds: if guard_inputs.destroys == DestructionLevel::Nothing {
+            // only has to have a result. A roll-back repairs no fault that a probe could show, and the safety check
+            // `planned-stop` decides whether the cluster may be stopped.
+            holds: if guard_inputs.destroys == DestructionLevel::Nothing
+                || guard_inputs.is_roll_back
+            {
                 probe.map(|_| true)
             } else {
                 component.justifies_destruction(probe, guard_inputs.destroys)

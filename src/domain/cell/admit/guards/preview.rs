@@ -44,7 +44,8 @@ pub struct ManualPlan<'c> {
 }
 
 impl Cell {
-    /// Plans a manual run with the parameters that an operator has given.
+    /// Plans a manual run with the parameters that an operator has given. For a `StatefulSet`, a playbook
+    /// `NAME-statefulset` takes the place of `NAME`.
     pub fn plan_manual_run(
         &self,
         playbook: &str,
@@ -52,7 +53,10 @@ impl Cell {
         now: Time,
     ) -> Result<ManualPlan<'_>, OperatorCommandError> {
         let playbooks = &self.setup.rules.playbooks;
-        let playbook = playbooks.get(playbook).cloned().ok_or_else(|| {
+        let is_stateful_set = self.inventory().hosting_cluster.is_some();
+        let for_pods = playbooks.get(format!("{playbook}-statefulset").as_str());
+        let found = for_pods.filter(|_| is_stateful_set).or(playbooks.get(playbook));
+        let playbook = found.cloned().ok_or_else(|| {
             let meant = nearest_name(playbook, playbooks.keys().map(PlaybookName::as_str));
             let hint = meant.map_or_default(|name| format!("; did you mean `{name}`?"));
             OperatorCommandError::NotFound(format!("playbook {playbook}{hint}"))

@@ -3,6 +3,7 @@
 use crate::{
     base::text,
     cell::Cell,
+    etcd::backups::snapshot_omissions,
     rules::playbook::model::{StepKind, needs_no_survivor},
     safety::ActionHistory,
 };
@@ -42,6 +43,7 @@ impl Cell {
                 text::time(doubt.last_seen)
             )
         });
-        no_record.into_iter().chain(doubt).chain(notes).chain(with_data).collect()
+        let omissions = snapshot_omissions(self.inventory()).map(str::to_owned);
+        no_record.into_iter().chain(doubt).chain(notes).chain(with_data).chain(omissions).collect()
     }
 }

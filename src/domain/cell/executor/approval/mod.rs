@@ -6,6 +6,7 @@ mod expiry;
 mod findings;
 mod power;
 mod request;
+mod roll_back;
 mod summary;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -411,6 +412,7 @@ impl RunExecutor<'_> {
             destroyed: run.plan.members_at_risk.clone(),
             harm: self.draft.cell.harm_of_plan(run.incident, &run.plan, probe, self.draft.now),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
+            is_roll_back: run.plan.is_roll_back(),
             approver_decides: skip_approver_guards,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
             despite_pause: run
@@ -445,13 +447,16 @@ impl RunExecutor<'_> {
             ..
         } = chosen?;
         let cell = &self.draft.cell;
-        let mut loss = if *may_be_foreign {
-            Loss::with_unknown_bounds(surviving_data)
-        } else {
-            let mut context = cell.verdict_context();
-            context.writes.backup = newer_backup.as_ref().map(|it| it.revision);
-            context.expected_loss(surviving_data)?
-        };
+        let mut loss =
+            if let Some(run) = cell.state.runs.get(&self.run).filter(|it| it.plan.is_roll_back()) {
+                cell.roll_back_loss(run, chosen?)
+            } else if *may_be_foreign {
+                Loss::with_unknown_bounds(surviving_data)
+            } else {
+                let mut context = cell.verdict_context();
+                context.writes.backup = newer_backup.as_ref().map(|it| it.revision);
+                context.expected_loss(surviving_data)?
+            };
         loss.newer_backup.clone_from(newer_backup);
         // Data that an earlier run moved aside may hold any number of writes, so the loss has no upper bound. Once this
         // run has fenced the member, probes no longer show that data, so also use the locations recorded in the

@@ -29,18 +29,7 @@ impl RunExecutor<'_> {
         chosen: Option<&SurvivorChoice>,
         (digest, show): (String, &[ApprovalSection]),
     ) -> ApprovalRequest {
-        let mut warnings = chosen.map_or_else(
-            || ignored_failures(run).chain(playbook_notes(run)).collect(),
-            |chosen| chosen.notes.clone(),
-        );
-        warnings.extend(self.draft.cell.repair_findings(run));
-        warnings.extend(unmask_warning(run, probe));
-        warnings.extend(cancellation_warning(&self.draft.cell, run));
-        warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
-        let tools = self.draft.cell.probes.tools.as_ref().and_then(|tools| tools.as_ref().ok());
-        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
-            versions::older_joiners_warning(tools, &chosen.member, probe.judgement.voters.iter())
-        }));
+        let mut warnings = self.run_warnings(run, probe, chosen);
         let cell = &self.draft.cell;
         let (mut summary, mut etcd_lines) = (ApprovalSummary::default(), Vec::new());
         if !cell.is_unrelated_to_etcd(run) {
@@ -70,8 +59,18 @@ impl RunExecutor<'_> {
         };
         let evidence = [subject.as_slice(), &alerts, &queries, &etcd_lines, &warnings].concat();
         let survivor_revision = chosen.map(|chosen| chosen.data.revision);
-        let summary =
-            ApprovalSummary { subject, survivor_revision, warnings, alerts, queries, ..summary };
+        let backup = chosen.and_then(|it| Some(it.backup.as_ref()?.describe(self.draft.now)));
+        let key_changes = chosen.and_then(|chosen| cell.key_changes(run, chosen));
+        let summary = ApprovalSummary {
+            subject,
+            survivor_revision,
+            warnings,
+            alerts,
+            queries,
+            backup,
+            key_changes,
+            ..summary
+        };
         let request = ApprovalRequest {
             digest,
             reasons: Vec::new(),
@@ -94,6 +93,29 @@ impl RunExecutor<'_> {
             until: self.draft.now.after(self.approval_timeout(run)),
         };
         request.retain_sections(show)
+    }
+
+    /// What the approver should know of the run's own steps and choices.
+    fn run_warnings(
+        &self,
+        run: &Run,
+        probe: &Observation,
+        chosen: Option<&SurvivorChoice>,
+    ) -> Vec<String> {
+        let cell = &self.draft.cell;
+        let mut warnings = chosen.map_or_else(
+            || ignored_failures(run).chain(playbook_notes(run)).collect(),
+            |chosen| chosen.notes.clone(),
+        );
+        warnings.extend(cell.repair_findings(run));
+        warnings.extend(unmask_warning(run, probe));
+        warnings.extend(cancellation_warning(cell, run));
+        warnings.extend(cell.power_warnings(run, self.draft.now));
+        let tools = cell.probes.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
+            versions::older_joiners_warning(tools, &chosen.member, probe.judgement.voters.iter())
+        }));
+        warnings
     }
 }
 

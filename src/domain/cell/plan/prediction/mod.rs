@@ -44,7 +44,8 @@ pub struct Prediction {
 /// Predicts a plan that has not started.
 pub fn predict(plan: &Plan, cell: &Cell, now: Time) -> Prediction {
     let params = plan.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
-    let mut values = BTreeMap::from([("params".into(), Value::map(params))]);
+    let run = Value::map([("rolls_back", Value::Bool(plan.is_roll_back()))]);
+    let mut values = BTreeMap::from([("params".into(), Value::map(params)), ("run".into(), run)]);
     if let Some(probe) = cell.last_observation() {
         add_etcd_variables(&mut values, probe);
     }

@@ -48,7 +48,9 @@ impl Loss {
             "; all v2 keys are lost too, unless etcd-force-new-cluster keeps the survivor's"
                 .to_owned()
         });
-        learners.chain(backup).chain(v2_keys).collect()
+        let kept =
+            self.kept_backup.map(|run| format!("; the replaced state is kept as the backup {run}"));
+        learners.chain(backup).chain(v2_keys).chain(kept).collect()
     }
 
     /// The time window whose writes may be missing.
@@ -91,6 +93,9 @@ impl Loss {
                 .chain(self.unread_data_lines())
                 .collect();
         }
+        if self.kept_backup.is_some() {
+            return self.caveats();
+        }
         let mut lines = vec![self.explain_lower_bound(), self.explain_upper_bound()];
         lines.extend(self.window.from.map(|from| {
             format!("All writes before the quorum read at {} are kept.", text::time(from))
@@ -104,7 +109,11 @@ impl Loss {
     /// The lines of [`Loss::explain_bounds`] that show why the loss may be larger than [`Loss::describe`] suggests.
     pub fn caveats(&self) -> Vec<String> {
         let mut lines = vec![self.explain_upper_bound()];
-        if !self.is_proven_zero() {
+        if let Some(run) = self.kept_backup {
+            lines.push(format!(
+                "To return to the replaced state, run etcd-roll-back with `--set backup={run}`."
+            ));
+        } else if !self.is_proven_zero() {
             lines.extend(self.window.until.is_none().then(|| self.explain_window_end()));
             lines.extend(self.unread_members_line());
         }
@@ -189,6 +198,10 @@ impl UnboundedReason {
             }
             Self::LostHistory => "most voters lost their data and then elected a leader",
             Self::NewHistory => "the cluster was restored or recreated outside quorate",
+            Self::StillServing => "the cluster accepts writes until it is stopped",
+            Self::OtherHistory => {
+                "the backup is from another cluster, or from before a rebuild or restore"
+            }
             Self::RateRefuted => {
                 "clients wrote faster than `etcd.write_rate_max`, which needs to be raised"
             }

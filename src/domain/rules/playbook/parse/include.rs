@@ -6,6 +6,7 @@ use super::{EnclosingLoops, StepParser, scope::VariableScope};
 use crate::rules::{
     codes,
     diagnostic::Severity,
+    expr::Type,
     hook::{Hook, HookPosition},
     playbook::{
         model::{Step, StepKind},
@@ -68,7 +69,8 @@ impl StepParser<'_, '_> {
             let help = "use each phase once, and give your own steps other names";
             self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
         }
-        scope.declare_switches(&phase.switches);
+        scope.declare_optional_params(&phase.switches, &Type::Bool);
+        scope.declare_optional_params(&phase.options, &Type::Str);
         let mut sink = DiagnosticSink::new(phase.name, phase.text);
         let steps = self.parse_included_steps(&phase.steps, &mut sink, &span, scope);
         for problem in sink.finish() {

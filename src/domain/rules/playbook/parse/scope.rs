@@ -96,12 +96,11 @@ impl VariableScope {
         self.schema().with("self", self_type)
     }
 
-    /// Declares a phase's `switches`: boolean parameters that the playbook may lack.
-    /// Expressions test for them with `has`.
-    pub(super) fn declare_switches(&mut self, names: &[String]) {
+    /// Declares the parameters that a phase reads and the playbook may lack. Expressions test for them with `has`.
+    pub(super) fn declare_optional_params(&mut self, names: &[String], ty: &Type) {
         if let Some(Type::Record(params)) = self.base.bindings.get_mut("params") {
             for name in names {
-                Arc::make_mut(params).entry(name.as_str().into()).or_insert(Type::Bool);
+                Arc::make_mut(params).entry(name.as_str().into()).or_insert_with(|| ty.clone());
             }
         }
     }

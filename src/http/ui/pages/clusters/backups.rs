@@ -26,6 +26,7 @@ pub(crate) fn backups_card(cell: &Cell, now: Time) -> Markup {
             dt { "Last backup" } dd #last-backup .stack { (backups) }
             dt { "Last drill" } dd #last-drill .stack { (drills) }
         }
+        p { a href={ "/ui/clusters/" (percent_encode(cell.name().as_str())) "/backups" } { "All backups" } }
     };
     card("Backups and drills", body)
 }

@@ -1,5 +1,6 @@
 //! Pages and cards about clusters and their parts.
 
+pub(super) mod backup_list;
 pub(super) mod backups;
 pub(super) mod cluster;
 pub(super) mod doctor;

@@ -94,6 +94,10 @@ impl ApprovalCard<'_> {
                                 p.message.loss[may_lose] { (text_with_times(&group[0].text)) }
                                 @for caveat in &group[0].details { small { (text_with_code_spans(caveat)) } }
                             },
+                            FactKind::Keys => {
+                                p { (group[0].text) }
+                                @for prefix in &group[0].details { small { (prefix) } }
+                            },
                             FactKind::Subject | FactKind::Query => @for fact in group { p { (fact.text) } },
                             _ => @for fact in group { p { (text_with_code_spans(&fact.text)) } },
                         }

@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use serde_json::json;
+
 use crate::{
     dispatch::action::{Action, ActionContext, member_arg, optional_arg, required_arg},
     etcd::actions::{rehearse::remove_run_files, snapshot},
@@ -17,7 +19,10 @@ use crate::{
 };
 use quorate_domain::{
     base::{id::RunId, text},
-    etcd::{backups::BackupRole, retention::Retention},
+    etcd::{
+        backups::{BackupRole, Verification},
+        retention::Retention,
+    },
     inventory::platform::PlatformCapability,
     rules::{
         action::{
@@ -124,11 +129,14 @@ async fn keep_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         Failure::new(ErrorKind::Invalid, "`snapshot` is not the output of etcd.snapshot")
     })?;
     let (run, at) = (on.call.run, on.call.started_at);
-    let note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
+    let mut note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
     // Leave 50% more free space than a repair needs, because the data grows and a repair prunes nothing.
     let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
     let retention = retention_for(on);
     run_blocking(move |_| {
+        if files::exists(&paths.verified_snapshot_marker())? {
+            note.snapshot[BackupMetadata::VERIFIED_FIELD] = json!(Verification::Restore);
+        }
         backups.put(&paths.snapshot(), &note)?;
         remove_run_files(&paths)?;
         let mut gone = backups.remove_expired(&retention)?;
@@ -212,6 +220,7 @@ async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             let mut snapshot = note.snapshot;
             snapshot["path"] = to.to_string_lossy().into();
             snapshot["backup_ms"] = note.at.0.into();
+            snapshot["backup_name"] = note.run.to_string().into();
             snapshot["named"] = (!wanted.is_empty()).into();
             snapshot["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
             return Ok(CallSuccess {

@@ -27,10 +27,10 @@ use quorate_domain::{
     },
 };
 
-const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// The backups of the call's member. For a pod, this starts the helper pod if necessary.
-async fn host_backups(on: ActionContext<'_>) -> Result<HostBackups<'_>, Failure> {
+pub(super) async fn host_backups(on: ActionContext<'_>) -> Result<HostBackups<'_>, Failure> {
     let member = on.member()?;
     if on.cluster.hosting_cluster.is_some()
         && !Box::pin(volume::ensure_target_helper_pod(on)).await?
@@ -87,10 +87,13 @@ fn upload_backup_commands(on: ActionContext<'_>) -> Vec<String> {
     let Ok(member) = on.member() else { return Vec::new() };
     let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
     let run = uploaded_run(on).unwrap_or(on.call.run);
-    vec![format!(
-        "aws s3 cp {} {url}/",
-        MemberBackupStore::for_member(on.cluster, member).backup_path(run).display()
-    )]
+    let path = MemberBackupStore::for_member(on.cluster, member).backup_path(run);
+    let path = path.display();
+    vec![if on.cluster.etcd.backups.s3.as_ref().is_some_and(|s3| s3.age.is_some()) {
+        format!("zstd < {path} | age -r <recipient> | aws s3 cp - {url}/{run}.db.zst.age")
+    } else {
+        format!("aws s3 cp {path} {url}/")
+    }]
 }
 
 pub(crate) fn download_backup_action() -> Action {
@@ -101,11 +104,12 @@ pub(crate) fn download_backup_action() -> Action {
         ChangeScope::OwnFiles,
         OnResume::Rerun,
         "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
-         finds it. Refuses an object with the wrong size or checksum.",
+         finds it. Refuses an object with the wrong size or checksum. If the private key for an encrypted backup is \
+         missing or wrong, nothing is copied and `locked` says so.",
     )
     .needs_capabilities(&[PlatformCapability::ReadData])
     .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
-    .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
+    .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str)), ("locked", Type::Str)]))
     .with_timeout(TRANSFER_TIMEOUT);
     Action::new(spec, download_backup).on_server().with_commands(download_backup_commands)
 }
@@ -113,8 +117,9 @@ pub(crate) fn download_backup_action() -> Action {
 async fn download_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let wanted = on.call.text("backup").unwrap_or_default();
     let found = download(host_backups(on).await?, wanted).await?;
-    let warnings = string_list(found.warnings);
-    Ok(CallSuccess::new([("url", Value::str(found.url)), ("warnings", warnings)], found.changed))
+    let fields = [("url", Value::str(found.url)), ("warnings", string_list(found.warnings))];
+    let locked = found.locked.map(|why| ("locked", Value::str(why)));
+    Ok(CallSuccess::new(fields.into_iter().chain(locked), found.changed))
 }
 
 fn download_backup_commands(on: ActionContext<'_>) -> Vec<String> {

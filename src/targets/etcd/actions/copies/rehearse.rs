@@ -103,7 +103,7 @@ impl RehearsalDir {
     }
 
     /// Restores the run's snapshot as the first copy.
-    async fn restore_first_copy(
+    pub(super) async fn restore_first_copy(
         &self,
         on: ActionContext<'_>,
         bump: Option<i64>,
@@ -123,7 +123,7 @@ impl RehearsalDir {
     }
 
     /// Stops the given number of copies and removes the folder.
-    async fn stop_copies_and_remove(&self, copies: i64) -> Result<(), Failure> {
+    pub(super) async fn stop_copies_and_remove(&self, copies: i64) -> Result<(), Failure> {
         for nth in 1..=copies {
             self.copy_spec(nth).stop_process().await?;
         }
@@ -159,10 +159,15 @@ async fn rehearse_restore(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
     let stage = RehearsalDir::create(on).await?;
     let verified = verify_snapshot(on, &stage).await;
     stage.stop_copies_and_remove(1).await?;
-    if verified.is_err() {
-        let paths = on.data_paths()?;
-        run_blocking(move |_| remove_run_files(&paths)).await?;
-    }
+    let (paths, is_verified) = (on.data_paths()?, verified.is_ok());
+    run_blocking(move |_| {
+        if is_verified {
+            files::write_atomic(&paths.verified_snapshot_marker(), "")
+        } else {
+            remove_run_files(&paths)
+        }
+    })
+    .await?;
     verified.map(|()| done_without_output(false))
 }
 

@@ -32,7 +32,7 @@ use crate::{
 };
 use quorate_domain::{
     base::{id::RunId, text},
-    etcd::backups::BackupRole,
+    etcd::backups::{BackupRole, Verification},
     etcd::probe::{evidence::MemberStatus, reading::UnknownReadingCause},
     inventory::Cluster,
     rules::{
@@ -113,6 +113,7 @@ async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             failure
         })?;
         snapshot["path"] = json!(path.to_string_lossy());
+        snapshot[BackupMetadata::VERIFIED_FIELD] = json!(Verification::Structure);
         let note = BackupMetadata { run, at, snapshot };
         files::remove_created_path(&path)?; // An interrupted attempt may have stored it.
         store.put(&partial, &note)?;

@@ -6,7 +6,6 @@
 
 use std::{path::Path, time::Duration};
 
-use ring::digest::{Context, SHA256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
@@ -17,6 +16,7 @@ use crate::{
     etcd::{
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
         snapshot::{
+            checksum::StreamChecksum,
             etcdutl::{self, SnapshotStatus},
             retention, scratch,
         },
@@ -49,8 +49,6 @@ use quorate_domain::{
 
 /// The longest wait for the next chunk of the snapshot stream.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Length of the SHA-256 that ends the stream.
-const CHECKSUM_BYTES: usize = 32;
 
 pub(crate) fn action() -> Action {
     let spec = ActionSpec::new(
@@ -107,6 +105,8 @@ pub(crate) fn snapshot_output_type() -> Type {
         ("backup_ms", Type::Int),
         ("named", Type::Bool),
         ("has_v2_keys", Type::Bool),
+        ("backup_name", Type::Str),
+        ("member_ids", Type::list(ETCD_ID_TYPE)),
     ])
 }
 
@@ -331,63 +331,4 @@ pub(crate) async fn stream_snapshot_to_file(
         return Err(Failure::new(ErrorKind::Unavailable, message));
     };
     Ok((sha256, bytes))
-}
-
-/// Hashes a stream that ends with the SHA-256 of everything before it.
-struct StreamChecksum {
-    /// The hash of all bytes before `tail`.
-    body: Context,
-    /// The last bytes received, which are the checksum if the stream ends here.
-    tail: Vec<u8>,
-}
-
-impl StreamChecksum {
-    fn new() -> Self {
-        Self { body: Context::new(&SHA256), tail: Vec::new() }
-    }
-
-    fn update(&mut self, chunk: &[u8]) {
-        self.tail.extend_from_slice(chunk);
-        let settled = self.tail.len().saturating_sub(CHECKSUM_BYTES);
-        self.body.update(&self.tail[..settled]);
-        self.tail.drain(..settled);
-    }
-
-    /// The SHA-256 of the whole stream in hex, or `None` if the stream does not match its checksum.
-    fn verify(self) -> Option<String> {
-        let mut whole = self.body.clone();
-        whole.update(&self.tail);
-        (self.body.finish().as_ref() == self.tail.as_slice()).then(|| hex::encode(whole.finish()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sha2::{Digest as _, Sha256};
-
-    use super::*;
-
-    fn verify_in_chunks(stream: &[u8], size: usize) -> Option<String> {
-        let mut checksum = StreamChecksum::new();
-        for chunk in stream.chunks(size) {
-            checksum.update(chunk);
-        }
-        checksum.verify()
-    }
-
-    #[test]
-    fn stream_checksum_detects_damage() {
-        let mut stream = vec![7_u8; 200];
-        let trailer = Sha256::digest(&stream);
-        stream.extend_from_slice(&trailer);
-        let whole = hex::encode(Sha256::digest(&stream));
-        for size in [1, 31, 32, 200, 1000] {
-            assert_eq!(verify_in_chunks(&stream, size).as_ref(), Some(&whole), "{size}");
-        }
-        for length in [0, 31, 200, 231] {
-            assert_eq!(verify_in_chunks(&stream[..length], 64), None, "cut to {length}");
-        }
-        stream[100] ^= 1;
-        assert_eq!(verify_in_chunks(&stream, 64), None);
-    }
 }

@@ -230,11 +230,20 @@ impl LabEtcd {
 
     /// Adds this many megabytes in values of 10 kB, the size of a large Kubernetes object. Returns the revision.
     pub(crate) fn put_megabytes(&self, name: &str, megabytes: u32) -> i64 {
+        self.put_megabytes_of(name, megabytes, || "b".repeat(10_000))
+    }
+
+    /// Does the same with other values of 10 kB.
+    #[track_caller]
+    pub(crate) fn put_megabytes_of(
+        &self,
+        name: &str,
+        megabytes: u32,
+        mut value: impl FnMut() -> String,
+    ) -> i64 {
         use etcd_client::{Txn, TxnOp};
-        let value = "b".repeat(10_000);
         let batch = |batch: u32| {
-            let puts =
-                (0..100).map(|n| TxnOp::put(format!("bulk{batch}/{n}"), value.as_str(), None));
+            let puts = (0..100).map(|n| TxnOp::put(format!("bulk{batch}/{n}"), value(), None));
             let txn = Txn::new().and_then(puts.collect::<Vec<_>>());
             let written = self.with_client(name, async |mut client: Client| client.txn(txn).await);
             written.unwrap().header().unwrap().revision()

@@ -29,11 +29,11 @@ rules:
     resources: [daemonsets]
     resourceNames: [kured]
     verbs: [get, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, etcd-roll-back-statefulset, network-restart
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, etcd-roll-back-statefulset, network-restart
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
@@ -53,11 +53,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, get, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, etcd-roll-back-statefulset, network-restart
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
     verbs: [get, list, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, etcd-roll-back-statefulset, network-restart
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]
