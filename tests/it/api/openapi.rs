@@ -156,6 +156,7 @@ async fn every_operation_matches_its_schema() {
     }
     api.call_and_validate("retry", "inc_unknown", Some(&reason), 404).await;
     api.call_and_validate("policy", "c1", None, 200).await;
+    api.call_and_validate("backups", "c1", None, 200).await;
     api.call_and_validate("approve", &run, Some(&reason), 200).await;
     let finished =
         app.eventually(&format!("/api/v1/runs/{run}"), |run| run["state"] == "succeeded").await;

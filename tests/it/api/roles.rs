@@ -98,7 +98,7 @@ apiVersion: quorate/v1
 kind: Response
 metadata: {name: mistake, description: A namespace was deleted.}
 spec:
-  about: custom
+  about: etcd
   subject: [cluster]
   signals: {gone: '{alertname=\"NamespaceGone\"}'}
   when: 'signals.gone.firing > 0'
