@@ -132,9 +132,8 @@ impl<'a> OpenApiValidator<'a> {
                 if single == "incident" {
                     self.call_and_validate("incident_report", id, None, 200).await;
                 }
-                if single != "cluster" {
-                    self.call_and_validate("why", id, None, 200).await;
-                }
+                let related = if single == "cluster" { "backups" } else { "why" };
+                self.call_and_validate(related, id, None, 200).await;
             }
         }
     }
@@ -156,7 +155,6 @@ async fn every_operation_matches_its_schema() {
     }
     api.call_and_validate("retry", "inc_unknown", Some(&reason), 404).await;
     api.call_and_validate("policy", "c1", None, 200).await;
-    api.call_and_validate("backups", "c1", None, 200).await;
     api.call_and_validate("approve", &run, Some(&reason), 200).await;
     let finished =
         app.eventually(&format!("/api/v1/runs/{run}"), |run| run["state"] == "succeeded").await;

@@ -218,6 +218,14 @@ impl RepairSimulation {
             {
                 true
             }
+            // A hung member that was killed is started again by the rollback, while another may still hang.
+            Some(Outcome::Undone) if self.case.playbook == "etcd-restart-majority" => {
+                let now = member_states(&self.bed.target);
+                run.point_of_no_return.is_none()
+                    && now.iter().zip(&self.before).all(|(now, before)| {
+                        (now.0 || !before.0) && (&now.1, now.2) == (&before.1, before.2)
+                    })
+            }
             // This playbook states that its rollback leaves the member masked.
             Some(Outcome::Undone) if self.case.playbook == "node-join" => {
                 let target = &self.bed.target;
