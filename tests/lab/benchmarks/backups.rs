@@ -49,7 +49,7 @@ fn start_large_cluster(members: u8) -> LabEtcd {
 fn await_slow_run(quorate: &LabQuorate, state: &str) -> Value {
     eventually_some(GENEROUS_TIMEOUT * 10, state, || {
         thread::sleep(Duration::from_millis(500));
-        let run = runs(quorate).remove(0);
+        let run = runs(quorate).pop().unwrap();
         assert!(
             run["state"] == state || run["outcome"].is_null() && run["parked"].is_null(),
             "{run:#}"
