@@ -5,13 +5,14 @@ use std::sync::LazyLock;
 use crate::rules::yaml::{Node, YamlValue, documents};
 
 macro_rules! sources {
-    ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../phases/", $name, ".yaml")))),*]
+    ($folder:literal: $($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../", $folder, "/", $name, ".yaml")))),*]
     };
 }
 
 #[rustfmt::skip]
 const PHASE_SOURCES: &[(&str, &str)] = sources![
+    "phases":
     "add-cleared-member", "add-cleared-pod", "add-learner", "add-learner-pod", "add-member", "add-new-member",
     "apply-manifest", "back-up-members", "back-up-old-data", "check-certificates", "check-defragmentation",
     "check-drain", "check-failed-join", "check-fencing", "check-held-set", "check-join", "check-logs", "check-manifest",
@@ -28,6 +29,10 @@ const PHASE_SOURCES: &[(&str, &str)] = sources![
     "retire-pod", "snapshot-pods", "snapshot-survivors", "start-in-order", "start-restored", "start-restored-pod",
     "stop-blank-members", "stop-cluster", "stop-pods", "swap-data", "verify-cluster",
 ];
+
+/// Steps that several phases share. Only a phase can `use` them.
+const PART_SOURCES: &[(&str, &str)] =
+    sources!["phases/parts": "check-source", "gather-backups", "keep-state", "try-backup"];
 
 static PHASES: LazyLock<Vec<Phase>> =
     LazyLock::new(|| PHASE_SOURCES.iter().map(|(name, text)| Phase::parse(name, text)).collect());
@@ -50,12 +55,15 @@ pub struct Phase {
     /// Likewise, the string parameters.
     pub(crate) options: Vec<String>,
     pub(crate) steps: Node,
-    pub(crate) text: &'static str,
+    pub(crate) text: String,
 }
 
 impl Phase {
-    fn parse(name: &'static str, text: &'static str) -> Self {
-        let (documents, problems) = documents(text);
+    fn parse(name: &'static str, text: &str) -> Self {
+        let text = replace_use_lines(text, |used| {
+            PART_SOURCES.iter().find(|(part, _)| *part == used).map(|(_, steps)| *steps)
+        });
+        let (documents, problems) = documents(&text);
         assert!(problems.is_empty(), "the built-in phase {name} is not valid YAML: {problems:?}");
         let root = &documents[0].root;
         let names = |key| {
@@ -75,7 +83,7 @@ impl Phase {
     }
 
     /// The steps as YAML, indented so that they can replace the `use` line of a playbook.
-    pub fn source(&self) -> &'static str {
+    pub fn source(&self) -> &str {
         self.text.split_once("\nsteps:\n").map_or("", |(_, steps)| steps)
     }
 }
@@ -96,9 +104,12 @@ pub(crate) fn phase_included_by(step: &Node) -> Option<&'static Phase> {
 
 /// Replaces each `use` line of a shipped playbook with the steps of its phase.
 pub fn inline_phases(playbook: &str) -> String {
-    let lines = playbook.split_inclusive('\n').map(|line| {
-        let phase = line.strip_prefix("    - use: ").and_then(|name| find(name.trim_end()));
-        phase.map_or(line, |phase| phase.source())
+    replace_use_lines(playbook, |name| find(name).map(Phase::source))
+}
+
+fn replace_use_lines(text: &str, steps_of: impl Fn(&str) -> Option<&'static str>) -> String {
+    let lines = text.split_inclusive('\n').map(|line| {
+        line.strip_prefix("    - use: ").and_then(|name| steps_of(name.trim_end())).unwrap_or(line)
     });
     lines.collect()
 }

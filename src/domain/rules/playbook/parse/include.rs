@@ -71,7 +71,7 @@ impl StepParser<'_, '_> {
         }
         scope.declare_optional_params(&phase.switches, &Type::Bool);
         scope.declare_optional_params(&phase.options, &Type::Str);
-        let mut sink = DiagnosticSink::new(phase.name, phase.text);
+        let mut sink = DiagnosticSink::new(phase.name, &phase.text);
         let steps = self.parse_included_steps(&phase.steps, &mut sink, &span, scope);
         for problem in sink.finish() {
             // Report only the first error, because later ones are probably its consequences.
@@ -86,7 +86,7 @@ impl StepParser<'_, '_> {
             }
         }
         self.safety_facts.has_phase_error |= self.sink.error_count() > errors_before;
-        self.included.push(phase.text.to_owned());
+        self.included.push(phase.text.clone());
         with_phase_title(steps, &phase.title)
     }
 
