@@ -49,7 +49,7 @@ pub(super) fn report_steps(run: &Value, from: Timestamp, until: Timestamp) {
     let is_timed = |step: &&Value| step["state"] == "done" && step["started_at"].is_string();
     for step in run["steps"].as_array().unwrap().iter().filter(is_timed) {
         let began = parse_timestamp(&step["started_at"]);
-        if began < until {
+        if (from..until).contains(&began) {
             let offset = began.duration_since(from).as_millis();
             let took = parse_timestamp(&step["at"]).duration_since(began).as_millis();
             report_figure("step", &format!("{offset} {took} {}", step["path"].as_str().unwrap()));

@@ -54,8 +54,7 @@ pub(crate) async fn upload(
     retention: Retention,
 ) -> Result<UploadOutcome, Failure> {
     let mut bucket = Bucket::for_cluster(host.cluster).await?;
-    let note =
-        host.verified_metadata(run).await?.ok_or_else(|| missing_or_corrupt_failure(host))?;
+    let note = host.metadata(run).await?.ok_or_else(|| missing_or_corrupt_failure(host))?;
     if note.bytes() > OBJECT_BYTES_MAX {
         return Err(Failure::new(
             ErrorKind::Invalid,

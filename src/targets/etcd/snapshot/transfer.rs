@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::{
+    Engine as _,
+    engine::{Simd, general_purpose::PAD},
+};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use tokio::io::{AsyncReadExt, DuplexStream};
@@ -60,7 +63,13 @@ impl HostBackups<'_> {
         self,
         run: RunId,
     ) -> Result<Option<BackupMetadata>, Failure> {
-        let request = VerifyBackup { member: self.member.name.clone(), run };
+        let request = VerifyBackup { member: self.member.name.clone(), run, skip_checksum: false };
+        self.send(request, DATA_DIR_TIMEOUT).await
+    }
+
+    /// A backup's metadata, if the backup exists. The caller must compare the checksum of what it reads.
+    pub(crate) async fn metadata(self, run: RunId) -> Result<Option<BackupMetadata>, Failure> {
+        let request = VerifyBackup { member: self.member.name.clone(), run, skip_checksum: true };
         self.send(request, DATA_DIR_TIMEOUT).await
     }
 
@@ -109,13 +118,13 @@ pub(crate) struct Chunk(Vec<u8>);
 
 impl Serialize for Chunk {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(&self.0))
+        to.serialize_str(&Simd::standard(PAD).encode(&self.0))
     }
 }
 
 impl<'de> Deserialize<'de> for Chunk {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        STANDARD.decode(String::deserialize(from)?).map(Self).map_err(D::Error::custom)
+        Simd::standard(PAD).decode(String::deserialize(from)?).map(Self).map_err(D::Error::custom)
     }
 }
 
@@ -129,6 +138,8 @@ fn open_no_follow(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
 pub(crate) struct VerifyBackup {
     member: MemberName,
     run: RunId,
+    #[serde(default)]
+    skip_checksum: bool,
 }
 
 impl HostRequest for VerifyBackup {
@@ -147,6 +158,9 @@ impl HostRequest for VerifyBackup {
         let kept = MemberBackupStore::for_member(cluster, find_member(cluster, &self.member)?);
         run_blocking(move |stop| {
             match kept.list_metadata()?.into_iter().find(|note| note.run == self.run) {
+                Some(note) if self.skip_checksum => {
+                    Ok(kept.backup_path(note.run).exists().then_some(note))
+                }
                 Some(note) => Ok(kept.is_intact(&note, stop)?.then_some(note)),
                 None => Ok(None),
             }
