@@ -454,7 +454,8 @@ impl SurvivorComparison<'_> {
 
     /// The notes that an approver needs to see about the choice.
     fn approver_notes(&self, best: &SurvivorCandidate) -> Vec<String> {
-        let passed = self.skipped_members();
+        // No other member could have a better copy of a backup that was selected by name.
+        let passed = self.skipped_members().filter(|_| !best.named);
         let mut notes: Vec<String> = passed
             .map(|(member, why)| format!("{member} was skipped: {}", text::sentence(why)))
             .collect();
