@@ -29,8 +29,8 @@ pub(crate) struct InitArgs {
     /// The cluster's name. Defaults to the kubeconfig context, or `etcd`.
     #[arg(long, value_parser = parse_cluster_name)]
     pub(super) name: Option<String>,
-    /// `observe` only reports. `propose` repairs after approval, and `auto` runs routine repairs unattended. Both also
-    /// back up etcd daily.
+    /// `observe` only reports. `propose` repairs after approval, and `auto` runs routine repairs unattended. etcd is backed
+    /// up every hour in each mode.
     #[arg(long, default_value = "observe", value_parser = Mode::ALL.map(Mode::label))]
     pub(super) mode: String,
     /// The directory of the server's store. Defaults to `data` beside the configuration file.

@@ -35,6 +35,9 @@ pub(super) fn render_config(draft: &ConfigDraft, args: &InitArgs) -> YamlWriter 
     file
 }
 
+/// Of hourly backups, at most 14 stay. They reach back a week even on a disk with space for only three.
+const KEEP_TIERS: &str = "{hourly: 6, daily: 7, weekly: 2}";
+
 fn write_cluster(
     file: &mut YamlWriter,
     draft: &ConfigDraft,
@@ -45,7 +48,7 @@ fn write_cluster(
     file.line(2, format!("- name: {}", yaml_scalar(&entry.name)));
     write_mode(file, args);
     if !entry.members.is_empty() {
-        file.line(4, "schedule: {etcd-backup: 24h}");
+        file.line(4, "schedule: {etcd-backup: 1h}");
     }
     file.line(4, "triggers: [alerts, probes]  # probes open incidents even if monitoring is down");
     if let Some(matchers) = draft.alert_matchers(entry) {
@@ -143,6 +146,7 @@ fn write_etcd_section(file: &mut YamlWriter, entry: &DraftCluster, args: Option<
         file.line(6, "# To replace members and rebuild too, run `quorate init` with --ssh-user.");
         let urls: Vec<String> = entry.endpoints.iter().map(|url| yaml_scalar(url)).collect();
         file.line(6, format!("endpoints: [{}]", urls.join(", ")));
+        file.line(6, format!("backups: {{keep: {KEEP_TIERS}}}  # on this server"));
         write_credentials(file, entry, args);
         return;
     }
@@ -157,11 +161,12 @@ fn write_etcd_section(file: &mut YamlWriter, entry: &DraftCluster, args: Option<
     for (line, guess) in &settings.shared {
         file.line_with_guess(6, line, *guess);
     }
-    if entry.stateful_set().is_none() {
-        file.line(
-            6,
-            "backups: {dir: /var/backups/etcd}  # on each host; needs twice the data size",
-        );
+    if entry.stateful_set().is_some() {
+        file.line(6, "backups: {keep: {hourly: 2, daily: 3, weekly: 2}}  # on each pod's volume");
+    } else {
+        file.line(6, "backups:");
+        file.line(8, "dir: /var/backups/etcd  # on each host; needs twice the data size");
+        file.line(8, format!("keep: {KEEP_TIERS}"));
     }
     write_credentials(file, entry, args);
     file.line(6, "members:");

@@ -60,8 +60,10 @@ impl InitCliOutput {
         let config: Value = serde_yaml::from_str(&self.stdout).unwrap();
         let clusters = config["clusters"].as_array().unwrap().clone();
         assert!(clusters.iter().all(|cluster| cluster["mode"] == mode));
-        let mut with_etcd = clusters.iter().filter(|cluster| cluster["etcd"].is_object());
-        assert!(with_etcd.all(|cluster| cluster["schedule"]["etcd-backup"] == "24h"));
+        for cluster in clusters.iter().filter(|cluster| cluster["etcd"].is_object()) {
+            assert_eq!(cluster["schedule"]["etcd-backup"], "1h");
+            assert_eq!(cluster["etcd"]["backups"]["keep"]["weekly"], 2);
+        }
         clusters
     }
 

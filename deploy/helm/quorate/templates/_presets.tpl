@@ -133,7 +133,8 @@ agents repair members) and `journalNode`.
 {{- $section := dict "endpoints" (list "https://127.0.0.1:2379") "tls" dict -}}
 {{- range $key, $_ := $etcd.tls }}{{ $_ := set $section.tls $key (print "/etc/quorate/etcd/" $key) }}{{ end -}}
 {{- $_ := merge $section (pick $etcd "distribution" "scrape_port") -}}
-{{- $_ := merge .Values.cluster (dict "etcd" $section "schedule" (dict "etcd-backup" "24h")) -}}
+{{- $_ := merge .Values.cluster (dict "etcd" $section) -}}
+{{- include "quorate.resolveBackups" . -}}
 
 {{- /* The port is open on the node's address. The server issues the certificate, because each render would make a new one. */ -}}
 {{- if not (.Values.config.tls).cert_file -}}
@@ -158,6 +159,16 @@ agents repair members) and `journalNode`.
 {{- include "quorate.requireNode" (list . (dict "key" $etcd.nodeLabel "operator" "Exists")) -}}
 {{- include "quorate.tolerate" (list . "node-role.kubernetes.io/control-plane" "node-role.kubernetes.io/master" "node-role.kubernetes.io/etcd" "CriticalAddonsOnly") -}}
 {{- if .Values.resolved.isOnline }}{{ include "quorate.checkPodSecurity" . }}{{ end -}}
+{{- end }}
+
+{{/* Schedules hourly backups with tiers. A `keep` or an interval of the user's own would then cover another period. */}}
+{{- define "quorate.resolveBackups" -}}
+{{- $isCustom := dig "etcd-backup" false (.Values.cluster.schedule | default dict) -}}
+{{- range list .Values.cluster (.Values.config.cluster_defaults | default dict) -}}
+  {{- $isCustom = or $isCustom ((.etcd).backups).keep (((.etcd).backups).s3).keep -}}
+{{- end -}}
+{{- $hourly := fromYaml "{schedule: {etcd-backup: 1h}, etcd: {backups: {keep: {hourly: 6, daily: 7, weekly: 2}}}}" -}}
+{{- $_ := merge .Values.cluster (empty $isCustom | ternary $hourly (fromYaml "schedule: {etcd-backup: 24h}")) -}}
 {{- end }}
 
 {{/* Lets the agents repair etcd's members. Endpoints of the user's own may lead to an etcd outside the nodes. */}}

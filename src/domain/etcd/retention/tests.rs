@@ -97,6 +97,30 @@ fn tiers_keep_the_first_of_each_period() {
     assert_eq!((freed[0], freed[32]), (run(39 * DAY + 370), run(10)), "the finest tier goes first");
 }
 
+/// The tiers of `init` and the presets take over from seven daily backups, on any day of the week.
+#[test]
+fn shipped_tiers_cover_the_period_of_daily_backups() {
+    const DAY: u32 = 24 * 60;
+    let tiers = Some(KeepTiers { hourly: 6, daily: 7, weekly: 2, monthly: 0 });
+    for (slots, upgrade) in [3, 7, 99].into_iter().flat_map(|it| (7..14).map(move |day| (it, day)))
+    {
+        let upgrade = upgrade * DAY + 900;
+        let mut backups: Vec<_> = (0..slots.min(7)).map(|n| intact(upgrade - n * DAY, 1)).collect();
+        let period = at(upgrade).since(run_start(backups.last().unwrap().run));
+        for minute in (1..21 * 24).map(|hour| upgrade + hour * 60) {
+            let rule = Retention { tiers, ..rule(minute, 7) };
+            let is_full = backups.len() == slots as usize;
+            let freed = rule.to_free(&backups, if is_full { 10 } else { 0 }).unwrap();
+            backups.retain(|backup| !freed.contains(&backup.run));
+            backups.insert(0, intact(minute, 1));
+            let expired = rule.expired(&backups);
+            backups.retain(|backup| !expired.contains(&backup.run));
+            let covered = at(minute).since(run_start(backups.last().unwrap().run));
+            assert!(covered >= period && backups.len() <= 14, "{slots} {minute}: {backups:?}");
+        }
+    }
+}
+
 #[test]
 fn tiers_outlast_a_burst_of_manual_backups() {
     let tiers = KeepTiers { hourly: 3, ..KeepTiers::default() };

@@ -66,7 +66,7 @@ fn presets_mount_only_a_client_certificate() {
         assert_eq!([&cluster["mode"], &config["notify"]["group_by"]], ["propose", "outage"]);
         assert_eq!(cluster["triggers"], json!(["alerts", "probes"]));
         assert_eq!(cluster["kubernetes"]["services"]["kubelet"].as_str(), kubelet);
-        assert_eq!(cluster["schedule"]["etcd-backup"] == "24h", files > 0);
+        assert_eq!(cluster["schedule"]["etcd-backup"] == "1h", files > 0);
         assert_eq!(chart.all_of_kind("DaemonSet").is_empty(), preset == "talos");
         let keys: Vec<_> = paths.iter().filter(|path| path.contains(".key")).collect();
         assert!(paths.len() == files && keys.len() == files / 3, "{paths:?}");
@@ -79,6 +79,26 @@ fn presets_mount_only_a_client_certificate() {
     }
     let unknown = terminal.try_run(&format!("{HELM_TEMPLATE_COMMAND} --set preset=eks")).stderr;
     assert!(String::from_utf8_lossy(&unknown).contains("k3s, kubeadm, managed, rke2, talos"));
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn hourly_backups_come_only_with_tiers() {
+    let tiers = json!({"hourly": 6, "daily": 7, "weekly": 2});
+    let bucket = "cluster.etcd.backups.s3.bucket=b,cluster.etcd.backups.s3.credentials=ambient";
+    for (values, interval, keep) in [
+        (bucket, "1h", &tiers),
+        (&format!("{bucket},cluster.etcd.backups.s3.keep=28"), "24h", &Value::Null),
+        ("cluster.etcd.backups.keep=3", "24h", &json!(3)),
+        ("config.cluster_defaults.etcd.backups.keep=3", "24h", &Value::Null),
+        ("cluster.schedule.etcd-backup=7d", "7d", &Value::Null),
+        ("cluster.schedule.etcd-defragment=7d", "1h", &tiers),
+    ] {
+        let chart = HelmTestShell::new().render_chart(&format!("--set preset=kubeadm,{values}"));
+        let cluster = &rendered_config(&chart)["clusters"][0];
+        assert_eq!(cluster["schedule"]["etcd-backup"], interval, "{values}");
+        assert_eq!(&cluster["etcd"]["backups"]["keep"], keep, "{values}");
+    }
 }
 
 #[test]
