@@ -12,6 +12,8 @@ use quorate_domain::inventory::{Cluster, s3::AgeKeys};
 
 /// The size of the buffers between the stages of a stream.
 pub(crate) const BUFFER_BYTES: usize = 1 << 20;
+/// The fastest regular level, because the server may share a control plane node and compresses every hour.
+const ZSTD_LEVEL: i32 = 1;
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 const IDENTITY_SETTING: &str = "`etcd.backups.s3.age.identity_file`";
 
@@ -31,7 +33,7 @@ pub(crate) fn encrypt(keys: &AgeKeys, from: impl Read, to: impl Write) -> io::Re
     let encryptor = Encryptor::with_recipients(recipients.iter().map(|one| one as _));
     let mut sealed = encryptor.map_err(io::Error::other)?.wrap_output(to)?;
     let from = BufReader::with_capacity(BUFFER_BYTES, from);
-    zstd::stream::copy_encode(from, &mut sealed, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+    zstd::stream::copy_encode(from, &mut sealed, ZSTD_LEVEL)?;
     sealed.finish()?.flush()
 }
 
