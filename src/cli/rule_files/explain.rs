@@ -198,8 +198,8 @@ fn reason_help(reason: Reason) -> &'static str {
              Run `quorate runs RUN` to see why it failed."
         }
         Reason::Attempts => {
-            "The limit in `guards.attempts` has been reached. Fix the cause of the failures, then run `quorate run \
-             PLAYBOOK --cluster CLUSTER --override attempts --reason '…'`."
+            "The limit in `guards.attempts` has been reached. Fix the cause of the failures, then run `quorate retry \
+             INCIDENT`."
         }
         Reason::Budget => {
             "The cluster's `disruption_budget` has no room, more nodes are unhealthy than \
