@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Builds deploy/Containerfile with buildah. Sourced by deploy/release and tests/image, after host-root.sh. Needs root.
+# Builds deploy/Containerfile with buildah. Sourced by the release's scripts and their tests, after host-root.sh. Needs root.
 #
 # No image registry is used. The two bases are made from Debian's packages and this machine's Rust. They contain less than
 # the official ones, so whatever builds on these also builds on those.
@@ -64,25 +64,32 @@ make_rust_base() {
     commit_base rust "$root" --env "PATH=/mnt/rust/bin:$base_path" --env CARGO_HOME=/usr/local/cargo
 }
 
-# build_image NAME [PROGRAM [AGENT_DIR]]: a given program replaces the Containerfile's build stage. Otherwise that stage
-# can also leave quorate-agent in a folder.
-build_image() {
-    local options
+# run_build NAME OPTION…
+run_build() {
+    buildah build --pull-never --file deploy/Containerfile --tag "$1" --build-arg BASE=localhost/debian "${@:2}" \
+        --volume "$work/sources.list:/etc/apt/sources.list:ro" \
+        --volume "$work/apt.conf:/etc/apt/apt.conf.d/99mmdebstrap:ro" . || die "buildah could not build $1"
+}
+
+make_debian_base() {
     write_build_sources
     base_root "$work/root"
     commit_base debian "$work/root" --env "PATH=$base_path"
-    if [ -n "${2-}" ]; then
-        install -D "$2" "$work/prebuilt/usr/bin/quorate" || die "cannot copy $2"
-        options=(--build-context "build=$work/prebuilt")
-    else
-        make_rust_base
-        options=(--build-arg BUILD_BASE=localhost/rust --build-arg "REVISION=$(revision)"
-            --volume "$(rustc --print sysroot):/mnt/rust:ro" --volume "$work/crates:/mnt/crates:ro")
-        [ -z "${3-}" ] || options+=(--build-arg AGENT_DIR=/mnt/agent --volume "$3:/mnt/agent")
-    fi
-    buildah build --pull-never --file deploy/Containerfile --tag "$1" --build-arg BASE=localhost/debian "${options[@]}" \
-        --volume "$work/sources.list:/etc/apt/sources.list:ro" \
-        --volume "$work/apt.conf:/etc/apt/apt.conf.d/99mmdebstrap:ro" . || die "buildah could not build the image"
+}
+
+# compile_image NAME [AGENT_DIR]: compiles the program in the Containerfile, which can also leave quorate-agent in a folder.
+compile_image() {
+    local options=(--build-arg BUILD_BASE=localhost/rust --build-arg "REVISION=$(revision)"
+        --volume "$(rustc --print sysroot):/mnt/rust:ro" --volume "$work/crates:/mnt/crates:ro")
+    [ -z "${2-}" ] || options+=(--build-arg AGENT_DIR=/mnt/agent --volume "$2:/mnt/agent")
+    make_rust_base
+    run_build "$1" "${options[@]}"
+}
+
+# assemble_image NAME PROGRAM [PACKAGES]: the program replaces the Containerfile's build stage.
+assemble_image() {
+    install -D "$2" "$work/prebuilt/usr/bin/quorate" || die "cannot copy $2"
+    run_build "$1" --build-context "build=$work/prebuilt" --build-arg "PACKAGES=${3-}"
 }
 
 # copy_program IMAGE FILE

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power]
+#   deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power | --clients]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
 # Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go, npm and micromamba, from where they
@@ -13,11 +13,12 @@
 #   --hosts          as --tests, namespace tools, PostgreSQL, PgBouncer, PROMETHEUS_2_53, and HOST_ROOT, the image of
 #                    the systemd test hosts
 #   --postgres       nothing, but installs PostgreSQL
-#   --release        only HELM; also installs the build tools, buildah and mmdebstrap for deploy/release
+#   --release        only HELM; also installs the build tools, buildah, mmdebstrap and a registry for the release
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 #   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
 #   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM, SLACK_PYTHON and MONITORING_CRDS; needs Go
 #   --power          only FENCE_IPMILAN, IPMI_SIM and SUSHY_PYTHON, a Python with the Redfish simulator
+#   --clients        only PATRONI, MINIO, VICTORIA_METRICS and VMALERT
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -42,8 +43,8 @@ case "${1-}" in
     --lints) tests=yes lints=yes ;;
     --hosts) tests=yes hosts=yes ;;
     --postgres) postgres=yes ;;
-    --control-plane | --javascript | --integrations | --power | --release | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power]" ;;
+    --control-plane | --javascript | --integrations | --power | --clients | --release | '') ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power | --clients]" ;;
 esac
 
 did_something=no
@@ -302,7 +303,8 @@ find_python_linters() {
 
 find_release_tools() {
     check_rust
-    install_listed < <(missing_build_packages && missing_packages git=git buildah=buildah mmdebstrap=mmdebstrap)
+    install_listed < <(missing_build_packages && missing_packages git=git buildah=buildah mmdebstrap=mmdebstrap \
+        docker-registry=docker-registry curl=curl ip=iproute2)
     find_helm
 }
 
@@ -366,6 +368,7 @@ lock lock
 case "${1-}" in
     --javascript) find_browser_modules ;;
     --integrations) find_integrations ;;
+    --clients) find_clients ;;
     --release) find_release_tools ;;
 esac
 if [ "${#found_tools[@]}" -gt 0 ]; then

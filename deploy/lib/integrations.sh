@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Installs the programs that test the Helm chart, S3 backups and the web UI. Sourced by install.sh.
+# Installs the programs that test the Helm chart, S3 backups, the web UI and other clients and servers. Sourced by install.sh.
 # Each function appends KEY=PATH lines to `found_tools`.
-# shellcheck disable=SC2154 # install.sh sets $root
+# shellcheck disable=SC2154 # install.sh sets $root and $newer_suite
 
 found_tools=()
 
@@ -103,4 +103,16 @@ find_integrations() {
     find_python_package SLACK_PYTHON slack-sdk 3.53.0 '10 s'
     find_browser_modules
     find_chromium
+}
+
+find_clients() {
+    local dir=$QUORATE_CACHE/victoria-metrics-$newer_suite
+    install_listed < <(missing_packages patroni=patroni && { /usr/bin/python3 -c 'import etcd' 2>/dev/null || say python3-etcd; })
+    find_program MINIO minio minio-server=2025.01.20.14.49.07
+    if [ ! -d "$dir" ]; then
+        step "VictoriaMetrics of Debian $newer_suite, unpacked into $dir" "20 s"
+        unpack_newer "$dir" victoria-metrics
+        done_step
+    fi
+    found_tools+=("PATRONI=$(command -v patroni)" "VICTORIA_METRICS=$dir/usr/bin/victoria-metrics" "VMALERT=$dir/usr/bin/vmalert")
 }

@@ -91,6 +91,7 @@ stage_lab() {
     [[ " ${tiers[*]} " != *" full "* ]] || { deploy/lib/install.sh --power && load_env; } || return 1
     # Build k3s and the earlier releases first: during the tests they would starve them of CPU.
     if [ "$tier" = all ]; then
+        deploy/lib/install.sh --clients || return 1
         tests/versions/k3s >/dev/null || return 1
         for fixture in tests/fixtures/releases/*.tar.gz; do
             tests/versions/release "$(basename "$fixture" .tar.gz)" >/dev/null || return 1

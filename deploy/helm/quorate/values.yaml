@@ -4,9 +4,9 @@
 preset: ""
 
 image:
-  # Required. Build the image from deploy/Containerfile and push it to your registry.
+  # The published chart names its own image. With the chart of a checkout, build one from deploy/Containerfile.
   repository: ""
-  # Defaults to the chart's appVersion.
+  # Defaults to the chart's appVersion. VERSION-fence-agents also has Debian's fence agents.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []

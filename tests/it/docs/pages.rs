@@ -27,7 +27,8 @@ fn pages_below(folder: &Path) -> Vec<PathBuf> {
     let mut pages = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let (name, path) = (entry.file_name().into_string().unwrap(), entry.path());
-        if entry.file_type().unwrap().is_dir() && !name.starts_with('.') && name != "target" {
+        let is_skipped = name.starts_with('.') && name != ".github" || name == "target";
+        if entry.file_type().unwrap().is_dir() && !is_skipped {
             pages.extend(pages_below(&path));
         } else if path.extension().is_some_and(|end| end == "md") {
             pages.push(path);
@@ -122,4 +123,14 @@ fn links_between_pages_resolve() {
         }
     }
     assert_no_faults(&faults);
+}
+
+#[test]
+fn links_in_workflows_resolve() {
+    let link = Regex::new(r"/blob/\$\{\{ [^}]* \}\}/([^)#]*)").unwrap();
+    let workflows = fs::read_dir(repo_path(".github/workflows")).unwrap();
+    let text: String =
+        workflows.map(|it| fs::read_to_string(it.unwrap().path()).unwrap()).collect();
+    let files: Vec<_> = link.captures_iter(&text).map(|found| found[1].to_owned()).collect();
+    assert!(!files.is_empty() && files.iter().all(|file| repo_path(file).exists()), "{files:?}");
 }

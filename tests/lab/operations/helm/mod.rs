@@ -132,11 +132,16 @@ fn read_repo_file(path: &str) -> String {
     fs::read_to_string(repo_path(path)).unwrap()
 }
 
-/// The code blocks of docs/start/helm.md that begin with this text.
+const PUBLISHED_CHART: &str = "oci://ghcr.io/REPOSITORY/charts/quorate";
+const LOCAL_CHART: &str =
+    "deploy/helm/quorate --set-string=image.repository=registry.example/quorate,image.tag=1";
+
+/// The code blocks of docs/start/helm.md that begin with this text. The checkout's chart replaces the published one.
 fn documented_code_blocks(prefix: &str) -> Vec<String> {
     let (page, fence) =
         (read_repo_file("docs/start/helm.md"), Regex::new(r"(?s)```\w+\n(.*?)```").unwrap());
-    let blocks = fence.captures_iter(&page).map(|found| found[1].to_owned());
+    let blocks =
+        fence.captures_iter(&page).map(|found| found[1].replace(PUBLISHED_CHART, LOCAL_CHART));
     let blocks: Vec<_> = blocks.filter(|block| block.starts_with(prefix)).collect();
     assert!(!blocks.is_empty(), "no block begins with {prefix}");
     blocks

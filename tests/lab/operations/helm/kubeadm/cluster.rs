@@ -135,7 +135,7 @@ impl<'m> KubeadmCluster<'m> {
         }
         cluster.mark_control_planes();
         let install = documented_code_blocks("helm install quorate").remove(0);
-        cluster.terminal.run(&install.replace("--set", &format!("{more_flags} --set")));
+        cluster.terminal.run(&install.replace("--set ", &format!("{more_flags} --set ")));
         cluster.await_server();
         assert_eq!(cluster.kubernetes.get(SERVER_POD)["spec"]["nodeName"], "m1");
         eventually(SHIPPED_TIMERS, "quorate sees each member on its host", || {
