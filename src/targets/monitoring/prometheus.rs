@@ -282,8 +282,9 @@ async fn query_server_time(
     endpoint: &Endpoint,
 ) -> Result<f64, RequestFailure> {
     let series = query_series(client, endpoint, &[("query", "vector(time())".into())]).await?;
-    let told = series.first().and_then(|one| one.value.as_ref()?.1.parse().ok());
-    told.ok_or_else(|| {
+    // Use the result's timestamp. In VictoriaMetrics, the value of `time()` is 30 seconds behind it.
+    let now = series.first().and_then(|one| Some(one.value.as_ref()?.0));
+    now.ok_or_else(|| {
         RequestFailure::new(
             UnknownReadingCause::Unsupported,
             "Prometheus returned no result for `vector(time())`",
@@ -360,7 +361,7 @@ mod tests {
             format!(r#"{{"metric": {metric}, "values": [{}]}}"#, values.join(", "))
         };
         let result = if question.contains("vector") {
-            format!(r#"{{"value": [{now}, "{now}"]}}"#)
+            format!(r#"{{"value": [{now}, "{}"]}}"#, now - 30.0) // As in VictoriaMetrics.
         } else if let Some((_, at)) = question.split_once("time=") {
             let at: f64 = at.split([' ', '&']).next().unwrap().parse().unwrap();
             let revision = if (now - at).abs() < 60.0 { 7 } else { 1 };
