@@ -45,7 +45,7 @@ keys! {
         credentials: Option<Credentials> =
             required(parsed(Either(AMBIENT, AccessKeyKeys::schema), read_credentials));
         /// The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies.
-        /// `aes256` requests SSE-S3, unless that default is a KMS key.
+        /// `aes256` requests SSE-S3, unless that default is a KMS key. With `age`, the default is `bucket_default`.
         encryption: Encryption = or(parsed(Either(ENCRYPTIONS, KmsKeys::schema), read_encryption), "aes256");
         /// Compresses each backup with zstd and encrypts it with age before the upload. If omitted, objects are plain
         /// snapshots.
@@ -91,6 +91,7 @@ pub(super) fn read(node: &Node, local: &Backups, sink: &mut DiagnosticSink<'_>) 
         recipients: it.recipients.unwrap_or_default(),
         identity_file: it.identity_file,
     });
+    let is_age_alone = age.is_some() && node.get("encryption").is_none();
     if let Some(max_age) = node.get("max_age").filter(|_| keeps_all) {
         let message = "`max_age` has no effect with `keep: all`";
         let help = "remove `max_age`, or set `keep` to a number";
@@ -103,7 +104,7 @@ pub(super) fn read(node: &Node, local: &Backups, sink: &mut DiagnosticSink<'_>) 
         endpoint: keys.endpoint,
         ca_file: keys.ca_file,
         credentials: keys.credentials?,
-        encryption: keys.encryption,
+        encryption: if is_age_alone { Encryption::BucketDefault } else { keys.encryption },
         age,
         keep: keep.count,
         tiers: keep.tiers,

@@ -127,7 +127,8 @@ impl<'c> Bucket<'c> {
             let is_refusal = matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Denied);
             if is_refusal && self.requests_sse_s3 {
                 failure.message.push_str(
-                    ". Uploads request SSE-S3. If the bucket refuses that, set `encryption: bucket_default`",
+                    ". Uploads request SSE-S3, which MinIO refuses unless it has a KMS. Encrypt them with `age` instead, or \
+                     set `encryption: bucket_default` to request no encryption",
                 );
             } else if failure.kind == ErrorKind::Denied {
                 failure.message.push_str(". A KMS key needs `kms:GenerateDataKey` and `kms:Decrypt`");

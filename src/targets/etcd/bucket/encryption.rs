@@ -56,6 +56,7 @@ impl Bucket<'_> {
     /// A warning if backups may be stored unencrypted.
     pub(super) fn encryption_warning(&self, default: Option<BucketEncryption>) -> Option<String> {
         let is_plain = self.settings.encryption == Encryption::BucketDefault
+            && self.settings.age.is_none()
             && default == Some(BucketEncryption::Absent);
         is_plain.then(|| {
             "The bucket has no default encryption, so new backups may be stored unencrypted. Turn it on, or set \
