@@ -1,15 +1,17 @@
 //! Reads all of a member's live keys in order, a page at a time, and groups keys by prefix.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use etcd_client::{GetOptions, KeyValue, KvClient};
 
-use super::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout};
+use super::{EtcdCallError, EtcdConnection, call_with_timeout};
 
 /// The intended size of a response. The number of keys in a request adapts to it.
 const PAGE_BYTES: usize = 4 << 20;
 /// The largest response that is accepted. A request for a larger one is repeated for a single key.
 const PAGE_BYTES_MAX: usize = 32 << 20;
+/// How long one response may take. A read waits for the member's disk, which a restore beside it can keep busy.
+const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The most keys in a request.
 const PAGE_KEYS_MAX: i64 = 1000;
 /// A range with more keys is narrowed.
@@ -62,7 +64,7 @@ impl KeyScan {
                 None => options.with_from_key(),
             };
             let request = self.client.get(range.from.clone(), Some(options));
-            let mut page = match call_with_timeout(RAFT_CALL_TIMEOUT, request).await {
+            let mut page = match call_with_timeout(PAGE_TIMEOUT, request).await {
                 Err(error)
                     if self.limit > 1 && error.detail.contains("message length too large") =>
                 {
