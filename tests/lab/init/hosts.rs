@@ -62,9 +62,10 @@ fn unit_variants_are_detected() {
 
         let without_ssh = run_init_on_etcd(&etcd, &[]);
         assert_eq!(without_ssh.guessed_keys(), [""; 0]);
+        let backups = json!({"keep": {"hourly": 6, "daily": 7, "weekly": 2}});
         assert_eq!(
             without_ssh.checked_clusters()[0]["etcd"],
-            json!({"endpoints": [member.client]})
+            json!({"endpoints": [member.client], "backups": backups})
         );
 
         let refused =

@@ -97,12 +97,13 @@ fn tiers_keep_the_first_of_each_period() {
     assert_eq!((freed[0], freed[32]), (run(39 * DAY + 370), run(10)), "the finest tier goes first");
 }
 
-/// The tiers of `init` and the presets take over from seven daily backups, on any day of the week.
+/// The tiers of `init` and the presets take over from seven daily backups, on any day of the week. They need space
+/// for four: the two weekly ones, the newest, and the one that is being taken.
 #[test]
 fn shipped_tiers_cover_the_period_of_daily_backups() {
     const DAY: u32 = 24 * 60;
     let tiers = Some(KeepTiers { hourly: 6, daily: 7, weekly: 2, monthly: 0 });
-    for (slots, upgrade) in [3, 7, 99].into_iter().flat_map(|it| (7..14).map(move |day| (it, day)))
+    for (slots, upgrade) in [4, 7, 99].into_iter().flat_map(|it| (7..14).map(move |day| (it, day)))
     {
         let upgrade = upgrade * DAY + 900;
         let mut backups: Vec<_> = (0..slots.min(7)).map(|n| intact(upgrade - n * DAY, 1)).collect();
