@@ -7,7 +7,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-roll-back-statefulset
-  description: Return the running etcd StatefulSet to a backup.
+  description: Stop every etcd pod, and start the StatefulSet again from a backup.
 spec:
   destroys: data
   params:

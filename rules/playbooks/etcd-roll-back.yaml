@@ -9,7 +9,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-roll-back
-  description: Return the running etcd cluster to a backup.
+  description: Stop every etcd member, and start the cluster again from a backup.
 spec:
   destroys: data
   params:

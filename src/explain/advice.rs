@@ -175,6 +175,7 @@ pub fn idle_run_step(run: &RunView) -> NextStepView {
         None if run.queue.is_some() => "The run continues by itself when its turn comes. Follow it",
         None => "Wait, and do not change the cluster by hand. Follow the run",
         Some("succeeded") => "The run needs nothing more. See the cluster's state",
+        Some(_) if run.incident.is_none() => "See the cluster's state",
         Some(_) => "See the cluster's state and the next attempt",
     };
     let command = if run.outcome.is_some() {
@@ -192,8 +193,8 @@ pub fn run_steps(run: &RunView) -> Vec<NextStepView> {
         let lead =
             if ask.attest_off.is_some() { "Once the node's machine is off" } else { "To approve" };
         next.push(NextStepView::with(lead, ask.granting_command(run)));
-        next.push(NextStepView::with("To deny and roll back", Command::Deny(id)));
-        let then = if ask.renews { "" } else { " The run is then rolled back." };
+        next.push(NextStepView::with("To deny", Command::Deny(id)));
+        let then = if ask.renews { "" } else { " The run then ends, as after a denial." };
         next.push(NextStepView::say(format!("{}{then}", ask.describe_expiry())));
     }
     next.extend(run.waits.as_deref().map(sentence).map(NextStepView::say));

@@ -105,10 +105,13 @@ impl PrefixChanges {
         })
     }
 
-    /// The counts, as in `2 keys added, 0 changed, 1 removed`.
+    /// The counts, as in `2 keys would be added, 0 changed, 1 removed`.
     pub fn describe_counts(&self) -> String {
         let Self { added, changed, removed, .. } = self;
-        format!("{} added, {changed} changed, {removed} removed", text::count(added, "key"))
+        format!(
+            "{} would be added, {changed} changed, {removed} removed",
+            text::count(added, "key")
+        )
     }
 }
 

@@ -96,7 +96,7 @@ impl PinReason {
         match self {
             Self::Newest => "the newest",
             Self::ReplacedState => "replaced by a roll-back",
-            Self::BeforeRebuild => "the last before a rebuild",
+            Self::BeforeRebuild => "the last before a rebuild or roll-back",
             Self::EndOfHistory => "the last of a former history",
             Self::RevisionDrop => "the revision falls here",
             Self::Unreadable => "it or a neighbour is unreadable",

@@ -91,7 +91,11 @@ impl ApprovalRequestView {
                 let prefix = if one.prefix.is_empty() { "other keys" } else { &one.prefix };
                 format!("{prefix}: {}", one.describe_counts())
             });
-            let total = PrefixChanges::sum(changes).describe_counts();
+            let total = if changes.is_empty() {
+                "No key would change. `quorate backups CLUSTER` lists the older backups.".to_owned()
+            } else {
+                PrefixChanges::sum(changes).describe_counts()
+            };
             add(FactKind::Keys, vec![total], &by_prefix.collect::<Vec<_>>());
         }
         add(FactKind::Warning, gist.warnings, &[]);

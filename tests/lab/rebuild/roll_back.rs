@@ -53,7 +53,8 @@ pub(crate) fn assert_rolls_back_and_forth(etcd: &LabEtcd, quorate: &LabQuorate, 
     assert_contains(&loss["restart"], "Restart the clients");
 
     let revision = etcd.status(member).unwrap().revision;
-    roll_back(quorate, &["--set", &format!("backup={}", id_of(&run))]);
+    let undo = roll_back(quorate, &["--set", &format!("backup={}", id_of(&run))]);
+    assert_contains(&undo["ask"], "the state that this roll-back replaced");
     for name in etcd.member_names() {
         let written = etcd.keys(name, "w").unwrap();
         assert!(replaced.iter().all(|ack| written.contains(&ack.key)), "{name} lacks a write");
@@ -85,9 +86,9 @@ fn roll_back_keeps_every_acknowledged_write() {
     let page = cli_stdout(&quorate, &["runs", id_of(&run), "--full"]);
     for expected in [
         &format!("{backup}, taken "),
-        "3 keys added, 1 changed, 2 removed",
-        "/app/deleted/: 3 keys added, 0 changed, 0 removed",
-        "/app/config/: 0 keys added, 1 changed, 2 removed",
+        "3 keys would be added, 1 changed, 2 removed",
+        "/app/deleted/: 3 keys would be added, 0 changed, 0 removed",
+        "/app/config/: 0 keys would be added, 1 changed, 2 removed",
     ] {
         assert_contains(&page, expected);
     }

@@ -221,7 +221,10 @@ impl CommandHandler<'_> {
             );
             return Ok(reply.then("To have it request approval again, run", Command::Resume(run)));
         }
-        let what = format!("is denied and will be rolled back.{}", self.next_request_hint(run));
+        let what = format!(
+            "is denied. It ends, and undoes any changes that it has made.{}",
+            self.next_request_hint(run)
+        );
         Ok(self.record_event_and_reply(run, event, &what))
     }
 

@@ -35,7 +35,8 @@ steps:
       expect:
         that: 'size(steps.find.output) + size(steps.from_file.output) > 0'
         message: >-
-          No volume has a backup. ${steps.find.failed.map(m, m + ": " + steps.find.why[m]).join(" | ")}${size(steps.from_bucket.failed)
+          No usable backup was found on a volume. `quorate backups ${cluster.name}` lists the backups.
+          ${steps.find.failed.map(m, m + ": " + steps.find.why[m]).join(" | ")}${size(steps.from_bucket.failed)
           == 0 ? "" : " | " + steps.from_bucket.why[steps.from_bucket.failed[0]]}
     - name: choose
       etcd.choose_survivor: {among: ["${steps.find.output}", "${steps.from_file.output}"], unread: "${steps.find.why}"}

@@ -1,6 +1,6 @@
 //! The `doctor` check of a cluster's bucket.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use object_store::ObjectStoreExt as _;
 
@@ -10,6 +10,7 @@ use super::{
     listing::{BackupDamage, BucketBackup, RECENT_MANIFESTS_MAX, unreadable_warning},
     retention,
 };
+use crate::etcd::snapshot::encoding::{DecodeError, PrivateKeys};
 use quorate_domain::{
     base::{id::RunId, text},
     etcd::{
@@ -21,6 +22,8 @@ use quorate_domain::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// Enough for the header of an encrypted object, with hundreds of recipients.
+const HEAD_BYTES: u64 = 64 << 10;
 /// A run ID that no backup has, so that its object key can be used to test permissions.
 const PERMISSION_TEST_RUN: RunId = RunId(uuid::Uuid::nil());
 
@@ -66,14 +69,20 @@ async fn describe_newest(
     newest: &BucketBackup,
 ) -> Result<String, Failure> {
     let damage = match &newest.manifest {
-        // Read a byte of the snapshot too, because a lifecycle rule can archive it and leave its small manifest
+        // Read the start of the snapshot too, because a lifecycle rule can archive it and leave its small manifest
         // readable.
         Ok(manifest) => {
             let key = bucket.snapshot_key(newest.run, manifest.is_encrypted());
-            match bucket.await_object_read(&key, bucket.store.get_range(&key, 0..1)).await {
-                Ok(_) => {
+            match bucket.await_object_read(&key, bucket.store.get_range(&key, 0..HEAD_BYTES)).await
+            {
+                Ok(head) => {
+                    let key_check = if manifest.is_encrypted() {
+                        check_private_key(cluster, &head).await
+                    } else {
+                        String::new()
+                    };
                     return Ok(format!(
-                        "{} is writable; the newest backup is {} of {} ({})",
+                        "{} is writable; the newest backup is {} of {} ({}){key_check}",
                         bucket.url,
                         newest.run.short(),
                         text::time(manifest.note.at),
@@ -91,6 +100,17 @@ async fn describe_newest(
         cluster.name
     );
     Err(Failure::new(ErrorKind::Invalid, message))
+}
+
+/// Says whether the private key opens an object that begins with `head`. The key may be kept elsewhere until a restore.
+async fn check_private_key(cluster: &Cluster, head: &[u8]) -> String {
+    match PrivateKeys::read(cluster).await.map(|keys| keys.decrypt(head, io::sink())) {
+        Err(_) => {
+            ". It is encrypted, and was not opened, because no private key is readable".to_owned()
+        }
+        Ok(Err(DecodeError::Locked(why))) => format!(". Warning: {}", text::sentence(&why)),
+        Ok(Ok(()) | Err(DecodeError::Damaged(_))) => String::new(), // Only its start was read.
+    }
 }
 
 /// Warns if deletes fail. A delete is tested only if expired backups remain, because the test leaves a delete marker in

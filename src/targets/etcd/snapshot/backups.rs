@@ -56,6 +56,8 @@ pub(crate) struct BackupMetadata {
 impl BackupMetadata {
     /// The field of [`Self::snapshot`] that says how the backup was verified.
     pub(crate) const VERIFIED_FIELD: &str = "verified";
+    /// The field of [`Self::snapshot`] that is true for the state that a roll-back replaced.
+    pub(crate) const REPLACED_FIELD: &str = "replaced_state";
 
     /// The size of the snapshot.
     pub(crate) fn bytes(&self) -> u64 {

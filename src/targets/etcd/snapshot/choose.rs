@@ -221,15 +221,16 @@ pub fn exclude_ineligible(
         } else if seen.cluster_id.is_some_and(|id| id != candidate.cluster_id) && !candidate.named {
             let advice = candidate.backup_of.as_ref().map(|of| {
                 format!(
-                    ". If its backup of {of} predates a rebuild, select that backup with `--set backup=RUN`"
+                    ". Each rebuild, restore or roll-back starts a new cluster. To use its backup of {of} all the same, \
+                     add `--set backup=RUN`"
                 )
             });
             let (id, advice) = (candidate.cluster_id, advice.unwrap_or_default());
             candidate.why_not = Some(format!("the data belongs to another cluster, {id}{advice}"));
         } else if seen.is_foreign_backup(candidate) && !candidate.named {
             candidate.why_not = Some(format!(
-                "its backup of {} is from before the last rebuild or restore, or of a history that nobody has accepted. \
-                 Select a backup with `--set backup=RUN`",
+                "its backup of {} is from before the last rebuild, restore or roll-back, or of a history that nobody has \
+                 accepted. Select a backup with `--set backup=RUN`",
                 candidate.backup_of.as_deref().unwrap_or_default()
             ));
         }
@@ -462,7 +463,7 @@ impl SurvivorComparison<'_> {
         if let Some(at) = &best.backup_of {
             let source = if best.file_members.is_some() { "the file" } else { "its backup of" };
             notes.push(format!(
-                "{} is restored from {source} {at}, at revision {}. All later writes will be lost.",
+                "The cluster is restored on {} from {source} {at}, at revision {}. All later writes will be lost.",
                 best.member, best.revision
             ));
         } else if !self.checked {
@@ -575,7 +576,10 @@ fn foreign_origin(data: &SurvivorCandidate, seen: &PreOutageState) -> Option<Str
     }
     Some(match data.file_members {
         Some(_) => "another cluster, because it lists none of this one's members".to_owned(),
-        None => format!("cluster {}, not {id}", data.cluster_id),
+        None => format!(
+            "cluster {}, not {id}. Each rebuild, restore or roll-back changes that ID",
+            data.cluster_id
+        ),
     })
 }
 

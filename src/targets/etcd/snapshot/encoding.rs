@@ -67,7 +67,7 @@ impl PrivateKeys {
         })?;
         let text = tls_files::read_credential_file(path).await.map_err(|error| {
             DecodeError::Locked(format!(
-                "it is encrypted, and {IDENTITY_SETTING} is unreadable: {error}"
+                "it is encrypted, and {IDENTITY_SETTING} is unreadable: {error}. Put the private key there"
             ))
         })?;
         Ok(Self { text, path: path.display().to_string() })

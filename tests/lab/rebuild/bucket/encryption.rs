@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     RESTORE_PLAYBOOK, S3_SETTINGS_POINTER, assert_contains, await_all_lost, back_up,
-    backup_object_key, run_until, with_bucket,
+    backup_object_key, refusals::bucket_doctor_finding, run_until, with_bucket,
 };
 use crate::{
     harness::{LabEtcdBuilder, LabS3Server},
@@ -14,7 +14,7 @@ use crate::{
     steps::{CLUSTER, assert_rebuilt, await_run},
 };
 
-fn shell(dir: &Path, script: &str) -> Vec<u8> {
+pub(super) fn shell(dir: &Path, script: &str) -> Vec<u8> {
     let ran = Command::new("bash")
         .args(["-o", "pipefail", "-ec", script])
         .current_dir(dir)
@@ -60,6 +60,8 @@ fn encrypted_backup_needs_its_key_only_to_restore() {
         ("cp wrong identity", "has no key that opens it"),
     ] {
         shell(&dir, prepare);
+        let finding = bucket_doctor_finding(&quorate, true);
+        assert_contains(&finding, if prepare == "true" { "was not opened" } else { cause });
         let run = run_until(&quorate, &[RESTORE_PLAYBOOK], "failed");
         assert_contains(&run["failure"], cause);
         assert!(run["ask"].is_null() && etcd.process_ids().is_empty(), "{run:#}");

@@ -17,7 +17,7 @@ use crate::{
 
 /// Asserts the result of the bucket's check in `doctor`, and returns its text.
 #[track_caller]
-fn bucket_doctor_finding(quorate: &LabQuorate, ok: bool) -> String {
+pub(super) fn bucket_doctor_finding(quorate: &LabQuorate, ok: bool) -> String {
     let view = quorate.get(&format!("doctor/{CLUSTER}")).json();
     let found = view["findings"].as_array().unwrap().iter().find(|one| one["of"] == "bucket");
     assert_eq!(found.unwrap()["ok"], ok, "{found:?}");

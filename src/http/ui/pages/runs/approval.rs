@@ -61,7 +61,7 @@ impl ApprovalCard<'_> {
                 @if ask.renews {
                     small { (ask.describe_expiry()) " A denial stops the run." }
                 } @else {
-                    small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
+                    small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it stops at " (timestamp(ask.until)) "." }
                 }
                 (self.render_evidence())
             }

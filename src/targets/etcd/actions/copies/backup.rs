@@ -212,17 +212,21 @@ async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
                 .or_else(|_| fs::copy(&from, &to).map(drop))
                 .map_err(|error| files::io_failure("copying", &from, &error))?;
             spoilt += torn.iter().filter(|run| wanted.is_empty() && **run > note.run).count();
-            let newer = if spoilt == 0 {
+            let mut remark = if spoilt == 0 {
                 String::new()
             } else {
                 format!("; skipped {}", text::count(spoilt, "newer corrupt backup"))
             };
+            if note.snapshot[BackupMetadata::REPLACED_FIELD] == true {
+                remark.push_str("; the state that this roll-back replaced");
+            }
             let mut snapshot = note.snapshot;
             snapshot["path"] = to.to_string_lossy().into();
             snapshot["backup_ms"] = note.at.0.into();
             snapshot["backup_name"] = note.run.to_string().into();
             snapshot["named"] = (!wanted.is_empty()).into();
-            snapshot["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
+            snapshot["backup_of"] =
+                format!("{} ({}{remark})", text::time(note.at), note.run).into();
             return Ok(CallSuccess {
                 output: Value::from_json(&snapshot).unwrap_or(Value::Null),
                 changed: true,

@@ -90,7 +90,7 @@ async fn keep_state(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         let (summary, sha256, entries) = copied.inspect_err(|_| {
             files::remove_created_path(&partial).ok(); // The disk may be full.
         })?;
-        let snapshot = json!({
+        let mut snapshot = json!({
             "path": path.to_string_lossy(),
             "revision": summary.revision,
             "keys": entries,
@@ -105,6 +105,7 @@ async fn keep_state(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             BackupMetadata::VERIFIED_FIELD: Verification::Structure,
         });
         let output = Value::from_json(&snapshot).unwrap_or(Value::Null);
+        snapshot[BackupMetadata::REPLACED_FIELD] = true.into();
         files::remove_created_path(&path)?; // An interrupted attempt may have stored it.
         store.put(&partial, &BackupMetadata { run, at, snapshot })?;
         Ok(CallSuccess { output, changed: true })
