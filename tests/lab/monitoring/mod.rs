@@ -9,3 +9,4 @@ mod notifications;
 pub(crate) mod own_alerts;
 mod pipeline;
 mod probe_triggers;
+mod victoria_metrics;

@@ -1,6 +1,7 @@
 //! Upgrades from each release, on real etcd. `tests/it/releases` covers the stored fixtures.
 
 use std::{
+    collections::BTreeMap,
     fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
@@ -10,9 +11,10 @@ use std::{
 use serde_json::json;
 
 use crate::{
+    deployment::text_of,
     harness::{
         GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, LabWebhookBody, QUORATE_BINARY,
-        QuorateSetup, eventually, eventually_some, program_under_test, repo_path,
+        QuorateSetup, RecordingRelay, eventually, eventually_some, program_under_test, repo_path,
     },
     steps::{
         CLUSTER, REPAIR_TIMEOUT, SHORT_GRACE, assert_rebuilt, auto_mode_setup, await_run,
@@ -164,6 +166,14 @@ fn rebuild_awaiting_approval_survives_upgrade() {
     }
 }
 
+/// The last action that the pager has received for each page.
+fn last_pager_actions(pager: &RecordingRelay) -> BTreeMap<String, String> {
+    let events = pager.received_requests().into_iter().map(|request| request.body);
+    events
+        .map(|it| (text_of(&it["dedup_key"]).into(), text_of(&it["event_action"]).into()))
+        .collect()
+}
+
 /// The built-in rules change with the program. `tests/run install` repeats this test with each installed program.
 #[test]
 #[ignore = "tier: all"]
@@ -171,10 +181,17 @@ fn documented_upgrade_keeps_open_run() {
     let old_program = build_release_binary(FIFTH_RELEASE);
     let etcd = LabEtcdBuilder::with_members(3).start().forbid_bootstrap();
     let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).without_rule_files();
+    let (pager, key) = (RecordingRelay::start(), setup.dir().join("routing-key"));
+    fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
+    let pagerduty = json!({"routing_key_file": key, "url": pager.url()});
+    let setup = setup.set("/notify", json!({"group_by": "outage", "pagerduty": pagerduty}));
     let mut quorate = with_replaceable_server(setup, &old_program).start();
     lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
     let opened = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(opened["playbook"], "etcd-rebuild-hosts");
+    let page = eventually_some(GENEROUS_TIMEOUT, "a page is open", || {
+        last_pager_actions(&pager).into_keys().next()
+    });
 
     upgrade_as_documented(&mut quorate);
     await_verdict(&quorate, "lost");
@@ -185,6 +202,12 @@ fn documented_upgrade_keeps_open_run() {
     cli_stdout(&quorate, &["approve", id, "--reason", "both disks failed"]);
     assert_eq!(await_run(&quorate, &["succeeded"])["id"], id);
     assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(last_pager_actions(&pager), [(page.clone(), "trigger".to_owned())].into());
+    let losses = quorate.get("losses").json();
+    cli_stdout(&quorate, &["ack", losses["items"][0]["id"].as_str().unwrap(), "--reason", "seen"]);
+    eventually(GENEROUS_TIMEOUT, "the page is resolved", || {
+        last_pager_actions(&pager)[&page] == "resolve"
+    });
     send_route_test_alert(&quorate);
     eventually(GENEROUS_TIMEOUT, "doctor passes", || {
         let report = quorate.cli(&["doctor"]);

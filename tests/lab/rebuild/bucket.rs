@@ -1,6 +1,7 @@
 //! Backups in an S3 bucket, and restores from it.
 
 mod encryption;
+mod minio;
 mod refusals;
 
 use std::fs;

@@ -1,5 +1,7 @@
 //! Debian's etcd under systemd, as `init` describes it over SSH, with Prometheus and Alertmanager.
 
+mod patroni;
+
 use std::{
     fs,
     path::{Path, PathBuf},

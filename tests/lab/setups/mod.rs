@@ -6,6 +6,7 @@
 mod cases;
 mod chart;
 mod hosts;
+mod one_machine;
 mod operator;
 mod quick_start;
 

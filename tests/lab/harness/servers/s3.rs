@@ -1,4 +1,4 @@
-//! An S3 server (`weed`) on loopback, with one bucket and one access key.
+//! An S3 server (`weed` or `minio`) on loopback, with one bucket and one access key.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 
@@ -29,12 +29,7 @@ impl LabS3Server {
         let provider = json!({"type": "local", "enableOnDemandCreate": true});
         let kms = json!({"default_provider": "lab", "providers": {"lab": provider}});
         let users = json!({"identities": [{"name": "lab", "credentials": [key], "actions": ["Admin"]}], "kms": kms});
-        for (name, text) in
-            [("users.json", &*users.to_string()), ("id", Self::KEY_ID), ("secret", Self::SECRET)]
-        {
-            fs::write(dir.join(name), format!("{text}\n")).unwrap();
-            fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o600)).unwrap();
-        }
+        fs::write(dir.join("users.json"), users.to_string()).unwrap();
         let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
             -master.volumeSizeLimitMB=1024 -volume.max=100 -filer.localSocket=filer.sock -s3 -s3.config=users.json \
             -s3.localSocket=s3.sock -s3.port.iceberg=0";
@@ -54,13 +49,44 @@ impl LabS3Server {
         ]);
         let mut daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
         daemon.set_env("WEED_S3_SSE_KEY", "lab-encryption-key");
-        daemon.start();
-        let s3 = Self { daemon, port, certs, dir };
-        eventually(GENEROUS_TIMEOUT, "the bucket is created", || s3.curl("", &["-XPUT"]).is_some());
-        eventually(GENEROUS_TIMEOUT, "the bucket accepts writes", || {
-            s3.curl("/ready", &["-XPUT", "-dready"]).is_some()
+        Self { daemon, port, certs, dir }.with_bucket()
+    }
+
+    /// Starts `MinIO` with its defaults, or with a KMS. It has no HTTPS port.
+    #[track_caller]
+    pub(crate) fn start_minio(has_kms: bool) -> Self {
+        let (dir, port) = (TestDir::new("minio"), free_ports(9));
+        let command = format!(
+            "{} server --address=127.0.0.1:{port} --certs-dir=none data",
+            LabTools::path("MINIO").display()
+        );
+        let argv = command.split(' ').map(str::to_owned).collect();
+        let mut daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
+        daemon.set_env("MINIO_UPDATE", "off");
+        daemon.set_env("MINIO_BROWSER", "off");
+        daemon.set_env("MINIO_ROOT_USER", Self::KEY_ID);
+        daemon.set_env("MINIO_ROOT_PASSWORD", Self::SECRET);
+        if has_kms {
+            daemon.set_env("MINIO_KMS_SECRET_KEY", &format!("lab:{}=", "A".repeat(43)));
+        }
+        let certs = Certs::write(&dir.join("certs"), &[[127, 0, 0, 1].into()], None);
+        Self { daemon, port, certs, dir }.with_bucket()
+    }
+
+    #[track_caller]
+    fn with_bucket(mut self) -> Self {
+        for (name, text) in [("id", Self::KEY_ID), ("secret", Self::SECRET)] {
+            fs::write(self.dir.join(name), format!("{text}\n")).unwrap();
+            fs::set_permissions(self.dir.join(name), fs::Permissions::from_mode(0o600)).unwrap();
+        }
+        self.daemon.start();
+        eventually(GENEROUS_TIMEOUT, "the bucket is created", || {
+            self.curl("", &["-XPUT"]).is_some()
         });
-        s3
+        eventually(GENEROUS_TIMEOUT, "the bucket accepts writes", || {
+            self.curl("/ready", &["-XPUT", "-dready"]).is_some()
+        });
+        self
     }
 
     fn url(&self) -> String {
