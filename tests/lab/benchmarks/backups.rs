@@ -42,6 +42,7 @@ fn start_large_cluster(members: u8) -> LabEtcd {
         format!(r#""metadata.labels.a":"{:016x}","#, random.finish())
     };
     etcd.put_megabytes_of("m1", database_megabytes(), || (0..256).map(|_| field()).collect());
+    assert!(Command::new("sync").status().unwrap().success()); // Or the disk is still busy with that data.
     etcd
 }
 
@@ -52,7 +53,8 @@ fn await_slow_run(quorate: &LabQuorate, state: &str) -> Value {
         let run = runs(quorate).pop().unwrap();
         assert!(
             run["state"] == state || run["outcome"].is_null() && run["parked"].is_null(),
-            "{run:#}"
+            "{:#}",
+            run["failure"]
         );
         (run["state"] == state).then_some(run)
     })

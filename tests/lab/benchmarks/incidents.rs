@@ -21,6 +21,7 @@ mod chart;
 mod fleet;
 mod members;
 mod nodes;
+mod peer;
 mod policy;
 mod rack;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{GENEROUS_TIMEOUT, LabEtcdBuilder, LabKubernetes, eventually},
+    harness::{Daemon, GENEROUS_TIMEOUT, LabEtcdBuilder, LabKubernetes, eventually},
     kubernetes::{
         controllers::{annotations_of, create_daemon_set, create_machine},
         drains::ActionTestDriver,
@@ -19,7 +19,7 @@ const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 /// Long enough for two reconciliations. The controller reconciles a health check at most once every 15 s.
 const TWO_RECONCILES: Duration = Duration::from_secs(35);
 
-fn has_condition(object: &Value, condition: &str, status: &str) -> bool {
+pub(crate) fn has_condition(object: &Value, condition: &str, status: &str) -> bool {
     let mut all = object["status"]["conditions"].as_array().into_iter().flatten();
     all.any(|one| one["type"] == condition && one["status"] == status)
 }
@@ -29,11 +29,12 @@ struct HealthCheckLimitFixture {
     kubernetes: LabKubernetes,
     machines: [String; 5],
     check: String,
+    _controller: Daemon,
 }
 
 impl HealthCheckLimitFixture {
-    fn create(mut kubernetes: LabKubernetes) -> Self {
-        kubernetes.start_health_checks();
+    fn create(kubernetes: LabKubernetes) -> Self {
+        let controller = kubernetes.start_health_checks();
         let own = json!({"cluster.x-k8s.io/cluster-name": "lab"});
         let machines = NODES.map(|node| create_machine(&kubernetes, &kubernetes, node));
         let check = create_machine_health_check(&kubernetes, "workers", &own);
@@ -46,7 +47,7 @@ impl HealthCheckLimitFixture {
             "remediation": {"triggerIf": {"unhealthyLessThanOrEqualTo": 1}},
         });
         kubernetes.patch(&check, &json!({"spec": spec}));
-        let bed = Self { kubernetes, machines, check };
+        let bed = Self { kubernetes, machines, check, _controller: controller };
         bed.await_healthy(5);
         bed
     }

@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::harness::{
@@ -170,9 +171,10 @@ impl LabKubernetes {
         self.start_component(&LabTools::kwok(), &args);
     }
 
-    /// Starts the `MachineHealthCheck` controller, and registers this cluster with Cluster API as `lab`.
+    /// Registers this cluster with Cluster API as `lab`, and starts the `MachineHealthCheck` controller. It runs until
+    /// the result is dropped.
     #[track_caller]
-    pub(crate) fn start_health_checks(&mut self) {
+    pub(crate) fn start_health_checks(&self) -> Daemon {
         let built = Command::new(repo_path("tests/versions/health-check")).output().unwrap();
         assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         let built = PathBuf::from(String::from_utf8(built.stdout).unwrap().trim());
@@ -198,10 +200,10 @@ impl LabKubernetes {
             "/api/v1/namespaces/default/secrets",
             &json!({"metadata": metadata, "stringData": way}),
         );
-        self.start_component(
+        self.spawn_daemon(
             &built.join("health-check"),
             &format!("--kubeconfig={}", self.kubeconfig.display()),
-        );
+        )
     }
 
     /// Starts kube-state-metrics and returns its URL.
@@ -236,6 +238,12 @@ impl LabKubernetes {
     /// The process of its API server.
     pub(crate) fn api_server(&mut self) -> &mut Daemon {
         &mut self.daemons[0]
+    }
+
+    /// Sends a signal to its API server.
+    pub(crate) fn signal_api_server(&self, signal: Signal) {
+        let pid = Pid::from_raw(self.daemons[0].pid().unwrap().cast_signed()).unwrap();
+        kill_process(pid, signal).unwrap();
     }
 
     /// The process of its controller-manager.
