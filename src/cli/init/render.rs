@@ -35,7 +35,7 @@ pub(super) fn render_config(draft: &ConfigDraft, args: &InitArgs) -> YamlWriter 
     file
 }
 
-/// Of hourly backups, at most 14 stay. They reach back a week even on a disk with space for only four.
+/// These tiers keep at most 14 scheduled backups. They reach back a week if the disk has space for at least four.
 const KEEP_TIERS: &str = "{hourly: 6, daily: 7, weekly: 2}";
 
 fn write_cluster(

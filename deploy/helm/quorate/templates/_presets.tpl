@@ -161,7 +161,8 @@ agents repair members) and `journalNode`.
 {{- if .Values.resolved.isOnline }}{{ include "quorate.checkPodSecurity" . }}{{ end -}}
 {{- end }}
 
-{{/* Schedules hourly backups with tiers. A `keep` or an interval of the user's own would then cover another period. */}}
+{{/* Schedules hourly backups with tiers, unless the user has set `keep` or the interval. Hourly backups would make
+the user's `keep: 7` cover hours instead of days. */}}
 {{- define "quorate.resolveBackups" -}}
 {{- $isCustom := dig "etcd-backup" false (.Values.cluster.schedule | default dict) -}}
 {{- range list .Values.cluster (.Values.config.cluster_defaults | default dict) -}}

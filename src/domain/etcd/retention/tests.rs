@@ -97,7 +97,7 @@ fn tiers_keep_the_first_of_each_period() {
     assert_eq!((freed[0], freed[32]), (run(39 * DAY + 370), run(10)), "the finest tier goes first");
 }
 
-/// The tiers of `init` and the presets take over from seven daily backups, on any day of the week. They need space
+/// The tiers of `init` and the presets take over from seven daily backups, on any day of the week. The disk needs space
 /// for four: the two weekly ones, the newest, and the one that is being taken.
 #[test]
 fn shipped_tiers_cover_the_period_of_daily_backups() {
