@@ -5,7 +5,7 @@ mod deployments;
 pub(crate) mod history;
 mod inhibition;
 mod notices;
-mod notifications;
+pub(crate) mod notifications;
 pub(crate) mod own_alerts;
 mod pipeline;
 mod probe_triggers;

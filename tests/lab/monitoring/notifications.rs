@@ -11,8 +11,8 @@ use crate::{
     },
     kubernetes::rbac::approve,
     steps::{
-        CLUSTER, REPAIR_TIMEOUT, SHORT_GRACE, await_run, lose_quorum, runs,
-        shorten_cooldown_and_backoff, write_failing_wrapper,
+        CLUSTER, REPAIR_TIMEOUT, SHORT_GRACE, await_healthy_at_revision, await_run, await_verdict,
+        cluster_view, lose_quorum, runs, shorten_cooldown_and_backoff, write_failing_wrapper,
     },
 };
 
@@ -39,14 +39,14 @@ pub(crate) fn run_notifying_playbook(quorate: &LabQuorate) {
     await_run(quorate, &["succeeded"]);
 }
 
-fn with_slack(setup: QuorateSetup, slack: &RecordingRelay) -> QuorateSetup {
+pub(crate) fn with_slack(setup: QuorateSetup, slack: &RecordingRelay) -> QuorateSetup {
     let file = setup.dir().join("slack");
     fs::write(&file, slack.url()).unwrap();
     setup.set("/notify/webhook", json!({"url_file": file}))
 }
 
 #[track_caller]
-fn await_message(slack: &RecordingRelay, parts: &[&str]) {
+pub(crate) fn await_message(slack: &RecordingRelay, parts: &[&str]) {
     eventually(GENEROUS_TIMEOUT, &format!("a message has {parts:?}"), || {
         slack
             .received_requests()
@@ -202,4 +202,20 @@ fn reload_does_not_resolve_a_failed_check() {
     await_message(&slack, &["the third note"]);
     let all = slack.received_requests();
     assert!(all.iter().all(|one| !one.body["text"].to_string().contains("Resolved")), "{all:#?}");
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn doctor_during_a_fault_adds_no_problem() {
+    let etcd = LabEtcdBuilder::with_members(3).start().forbid_bootstrap();
+    let slack = RecordingRelay::start();
+    let quorate = with_slack(QuorateSetup::for_cluster(&etcd, CLUSTER), &slack).start();
+    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 3));
+    etcd.destroy("m2");
+    await_verdict(&quorate, "degraded");
+    let doctor = quorate.cli(&["doctor", CLUSTER]).stdout;
+    assert!(doctor.contains("No member data found"), "{doctor}");
+    let problems = cluster_view(&quorate)["problems"].take();
+    let kinds: Vec<_> = problems.as_array().unwrap().iter().map(|it| &it["kind"]).collect();
+    assert_eq!(kinds, ["member_down"], "{problems:#}");
 }

@@ -238,6 +238,14 @@ impl Cell {
     /// cluster that has always been healthy has never sent one.
     fn add_failed_checks(&self, now: Time, all: &mut Vec<Problem>) {
         let mut failed = self.failed_findings(|what| what != Capability::Alerts);
+        // A member that is down does not answer, and may have lost its data. That is the fault itself, not a wrong setting.
+        let members = || self.last_observation().into_iter().flat_map(|it| &it.judgement.members);
+        let is_down = |target: &str| {
+            members().any(|(name, member)| name.as_str() == target && member.alive == Some(false))
+        };
+        failed.retain(|it| {
+            !(matches!(it.capability, Capability::Client | Capability::Data) && is_down(&it.target))
+        });
         failed.dedup_by_key(|first| first.capability);
         // A host or member that is down fails its checks too.
         let has_fault = all.iter().any(|it| it.kind.component().is_some());
