@@ -100,8 +100,12 @@ fn problem_condition(source: Source<'_>, problem: &Problem) -> Option<Condition>
 }
 
 fn loss_notification(source: Source<'_>, loss: &LossRecord, problem: &Problem) -> Notification {
-    let cause =
-        loss.is_from_rebuild().then(|| format!(" etcd was rebuilt from {}.", loss.survivor));
+    let cause = match loss.loss.kept_backup {
+        Some(_) => Some(" etcd was rolled back to a backup.".to_owned()),
+        None => {
+            loss.is_from_rebuild().then(|| format!(" etcd was rebuilt from {}.", loss.survivor))
+        }
+    };
     let text = format!(
         "{}{} Restart the clients that cache etcd data. Review the loss with `{}`, then acknowledge it.",
         problem.summary,

@@ -11,9 +11,10 @@ use super::{
 use crate::{
     harness::{
         BackgroundEtcdWriter, GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabKubernetes, LabQuorate,
-        LabTools, eventually, eventually_some, short_id, traffic::http,
+        LabTools, RecordingRelay, eventually, eventually_some, short_id, traffic::http,
     },
     kubernetes::rbac::approve,
+    monitoring::notifications::{await_message, with_slack},
     steps::{
         CLUSTER, REPAIR_TIMEOUT, assert_new_cluster, assert_rebuilt, auto_mode_setup,
         await_healthy_at_revision, await_run, await_verdict, cli_stdout, member_and_cluster_ids,
@@ -73,7 +74,8 @@ fn etcdctl(etcd: &LabEtcd, args: &[&str]) -> std::process::Output {
 #[ignore = "tier: ci, versions"]
 fn roll_back_keeps_every_acknowledged_write() {
     let etcd = LabEtcdBuilder::with_members(3).start();
-    let quorate = auto_mode_setup(&etcd).with_agents().start();
+    let slack = RecordingRelay::start();
+    let quorate = with_slack(auto_mode_setup(&etcd).with_agents(), &slack).start();
     etcd.put_many("m1", "/app/deleted/", 3);
     etcd.put("m1", "/app/config/key", "first-value").unwrap();
     let backup = back_up(&etcd, &quorate, etcd.put_many("m1", "k", 50));
@@ -108,6 +110,7 @@ fn roll_back_keeps_every_acknowledged_write() {
     let old_read = etcdctl(&etcd, &["get", "k00000", &format!("--rev={revision}")]);
     assert_contains(&String::from_utf8_lossy(&old_read.stderr), "has been compacted");
     assert_lists_replaced_state(&quorate, &backup, revision);
+    await_message(&slack, &["Possible data loss", "etcd was rolled back to a backup."]);
 }
 
 #[track_caller]

@@ -119,7 +119,8 @@ steps:
     - name: any_started
       let:
         attest_hint: >-
-          etcd.has_quorum ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : ""
+          etcd.has_quorum ? "If a member's data is damaged and no request to replace it follows, attest it with
+          `--gone --despite-data`. " : ""
         failures: 'steps.start.failed.map(m, m + ": " + steps.start.why[m])'
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
