@@ -206,6 +206,7 @@ fn documented_values_pass_quorate_check() {
         let terminal = HelmTestShell::new();
         fs::write(terminal.path("values.yaml"), values).unwrap();
         fs::write(terminal.path("prod-kubeconfig"), kubeconfig.to_string()).unwrap();
+        fs::write(terminal.path("pd.key"), "0123456789abcdef0123456789abcdef").unwrap();
         fs::write(terminal.path("bmc.pass"), "secret").unwrap();
         fs::write(terminal.path("bmc-ca.crt"), &authority).unwrap();
         let mut chart = terminal.render_chart("--values values.yaml");
