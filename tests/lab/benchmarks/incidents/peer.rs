@@ -66,7 +66,7 @@ fn decided_nodes(kubernetes: &LabKubernetes, deployment: &Deployment) -> [BTreeS
     let marked = machines.iter().filter(|it| has_condition(it, "OwnerRemediated", "False"));
     let name = |name: &Value| text_of(name).to_owned();
     [
-        runs.map(|run| name(&run["params"]["node"])).collect(),
+        runs.map(|run| name(&run["subject"]["node"])).collect(),
         marked.map(|machine| name(&machine["metadata"]["name"])).collect(),
     ]
 }
