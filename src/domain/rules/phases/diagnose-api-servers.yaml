@@ -5,9 +5,9 @@ steps:
       expect:
         that: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane)'
         message: >-
-          Nothing was restarted, because quorate has no access to the API servers' hosts. Check etcd and the API
-          servers' logs. A server outside the cluster can restart them if the cluster's `hosts` list the control plane
-          nodes, each with a `transport` and `control_plane: true`.
+          Restarting an API server needs host access, which neither a kubeconfig nor the Helm chart gives. Nothing was
+          restarted. Check etcd and the API server's log. Outside the cluster, list the control plane nodes in the
+          cluster's `hosts`, each with a `transport` and `control_plane: true`.
 
     # A host that cannot be reached is reported at the end.
     - name: found

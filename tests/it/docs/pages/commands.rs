@@ -127,6 +127,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         r#""create", "secret", "generic", "quorate""#,
     ),
     (
+        "kubectl --namespace quorate create secret generic pager ",
+        "tests/lab/operations/helm/render.rs",
+        r#"documented_code_blocks("kubectl --namespace quorate create secret")"#,
+    ),
+    (
         "kubectl --namespace quorate create secret generic bmc ",
         "tests/lab/operations/helm/render.rs",
         r#"documented_code_blocks("kubectl --namespace quorate create secret")"#,
