@@ -3,12 +3,15 @@
 #[path = "../../support/slack.rs"]
 mod mock;
 
+use std::time::Duration;
+
 use quorate::sim::SimulatedMemberState;
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use self::mock::{APPROVER, CHANNEL, OPERATOR, ORGANIZATION, OTHER_CHANNEL, SlackMock, WORKSPACE};
 use super::outages::{Pager, WAITING_RUNS, await_metric, fail_nodes, start_with_nodes};
-use crate::harness::{TestApp, quorum_alert};
+use crate::harness::{GENEROUS_TIMEOUT, TestApp, quorum_alert};
 
 async fn start() -> (TestApp, Pager, SlackMock) {
     let ((app, mut pager), slack) = (start_with_nodes("").await, SlackMock::start());
@@ -27,14 +30,16 @@ async fn await_button(pager: &mut Pager, slack: &SlackMock, label: &str) -> Valu
 }
 
 /// Clicks, and returns the reply that only the user sees.
-async fn click_in_vain(
-    (pager, slack): (&mut Pager, &SlackMock),
-    user: (&str, &str),
-    button: &Value,
-) -> String {
+async fn click_in_vain(slack: &SlackMock, user: (&str, &str), button: &Value) -> String {
     let before = slack.state().ephemerals.len();
     let envelope = slack.click(0, user, button);
-    pager.advance_until("a reply", |_| slack.state().ephemerals.len() > before).await;
+    // The reply is sent only once, so its request must not time out in a jump of the clock.
+    let replied = async {
+        while slack.state().ephemerals.len() == before {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(GENEROUS_TIMEOUT, replied).await.expect("no reply");
     let state = slack.state();
     assert!(state.acknowledged.contains(&envelope));
     assert_eq!(state.ephemerals[before]["user"], user.0);
@@ -62,12 +67,12 @@ async fn one_click_approves_the_requests_shown() {
         ((APPROVER, "T0OTHER"), "has no role"),
         ((OPERATOR, WORKSPACE), "approver"),
     ] {
-        let reply = click_in_vain((&mut pager, &slack), user, &button).await;
+        let reply = click_in_vain(&slack, user, &button).await;
         assert!(reply.contains(reason), "{user:?}: {reply}");
     }
     let mut outdated = button.clone();
     outdated["value"] = json!(button["value"].as_str().unwrap().replace('@', "@0"));
-    let reply = click_in_vain((&mut pager, &slack), (APPROVER, WORKSPACE), &outdated).await;
+    let reply = click_in_vain(&slack, (APPROVER, WORKSPACE), &outdated).await;
     assert!(reply.contains("has changed since it was shown"), "{reply}");
     assert_eq!(runs_approved_by(&app).await, [const { Value::Null }; 4]);
 
@@ -75,7 +80,7 @@ async fn one_click_approves_the_requests_shown() {
     await_metric(&app, WAITING_RUNS, "1").await;
     let by = json!("ann (Slack U0APPROVER)");
     assert_eq!(runs_approved_by(&app).await, [Value::Null, by.clone(), by.clone(), by.clone()]);
-    let reply = click_in_vain((&mut pager, &slack), (APPROVER, WORKSPACE), &button).await;
+    let reply = click_in_vain(&slack, (APPROVER, WORKSPACE), &button).await;
     assert!(reply.contains("has already approved"), "{reply}");
     let audit = app.get_as_operator("/api/v1/audit").await.json;
     let entries = audit["items"].as_array().unwrap().iter();
@@ -152,7 +157,7 @@ async fn approver_of_the_grid_organization_is_accepted() {
     await_metric(&app, WAITING_RUNS, "1").await;
     let button = await_button(&mut pager, &slack, "Approve").await;
     for user in [(APPROVER, "E0OTHER"), ("U0STRANGER", ORGANIZATION)] {
-        let reply = click_in_vain((&mut pager, &slack), user, &button).await;
+        let reply = click_in_vain(&slack, user, &button).await;
         assert!(reply.contains("has no role"), "{user:?}: {reply}");
     }
     slack.click(0, (APPROVER, ORGANIZATION), &button);
